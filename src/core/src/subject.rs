@@ -108,7 +108,11 @@ pub fn overlaps(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
 /// message with the reply subject `$JS.ACK.a.b.1.1.1.1.0@x` under the subject `x`.
 #[inline]
 pub fn is_reserved_reply(reply: &[u8]) -> bool {
-    reply.starts_with(b"$JS.") || is_service_reply(reply) || is_gateway_reply(reply)
+    match reply {
+        // The answer of a stream must not overwrite a session or a retained message.
+        [b'$', b'J', b'S', b'.', ..] | [b'$', b'M', b'Q', b'T', b'T', b'.', ..] => true,
+        _ => is_service_reply(reply) || is_gateway_reply(reply),
+    }
 }
 
 /// Returns whether a subject is one that a service import has made for the reply to a request.

@@ -3,8 +3,12 @@
 use std::mem;
 use std::time::Duration;
 
-use crate::mqtt::{Filter, Session};
+use crate::mqtt::{Asked, Session, Terms};
+use crate::proto::mqtt::{Fault, Reason};
 use crate::time::Time;
+
+/// Most topic aliases of a device.
+pub(crate) const ALIASES_MAX: u16 = 64;
 
 /// How far a device has come.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +39,10 @@ pub struct Device {
     /// Longest silence, if there is a limit, and the time at which the present one has begun.
     keep_alive: Option<(Duration, Time)>,
     /// The filters that are done, of the packet at the start of the input.
-    filters: Vec<Option<(Filter, u8)>>,
+    filters: Vec<Asked>,
+    /// The subject for each topic alias from 1 on, or empty.
+    aliases: Vec<Box<[u8]>>,
+    pub(crate) terms: Terms,
     pub(crate) activity: Activity,
     /// Number of the subscriptions that the session has for itself. They count for no limit.
     pub(crate) own_subscriptions: usize,
@@ -84,18 +91,47 @@ impl Device {
             .map(|(silence_max, since)| since + silence_max)
     }
 
+    /// Applies a topic alias to the subject from `start` to the end of `text`. An empty subject is
+    /// replaced, and any other one is noted.
+    ///
+    /// # Errors
+    /// Returns why the alias is not valid.
+    pub(crate) fn use_alias(
+        &mut self,
+        alias: u32,
+        text: &mut Vec<u8>,
+        start: usize,
+    ) -> Result<(), Fault> {
+        if !(1..=ALIASES_MAX.into()).contains(&alias) {
+            return Err(Fault::new(
+                Reason::InvalidAlias,
+                "a topic alias is out of range",
+            ));
+        }
+        self.aliases
+            .resize(self.aliases.len().max(alias as usize), Box::default());
+        match (&mut self.aliases[alias as usize - 1], &text[start..]) {
+            (known, []) if known.is_empty() => {
+                return Err(Fault::violation("a topic alias is unknown"));
+            }
+            (known, []) => text.extend_from_slice(known),
+            (known, subject) if **known != *subject => *known = subject.into(),
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// Returns how many filters of the present packet are done.
     pub(crate) fn filters_done(&self) -> usize {
         self.filters.len()
     }
 
-    /// Ends a filter with its QoS, or with `None` if it is refused.
-    pub(crate) fn end_filter(&mut self, filter: Option<(Filter, u8)>) {
+    pub(crate) fn end_filter(&mut self, filter: Asked) {
         self.filters.push(filter);
     }
 
     /// Ends the present packet, and returns its filters.
-    pub(crate) fn take_filters(&mut self) -> Vec<Option<(Filter, u8)>> {
+    pub(crate) fn take_filters(&mut self) -> Vec<Asked> {
         mem::take(&mut self.filters)
     }
 }

@@ -33,6 +33,8 @@ pub(crate) struct Context {
     pub(crate) jobs: Jobs,
     /// Buffer for the packets of a session. It is empty between two calls.
     pub(crate) device_packets: Packets,
+    /// Buffer for the reply subject and the header lines of the message of a device.
+    pub(crate) device_texts: Vec<u8>,
     /// Accounts in which a session has found all of its streams.
     pub(crate) accounts_with_mqtt_streams: BTreeSet<AccountId>,
     #[cfg(debug_assertions)]
@@ -54,6 +56,7 @@ impl Context {
             ready: ReadyQueue::default(),
             jobs: Jobs::default(),
             device_packets: Packets::default(),
+            device_texts: Vec::new(),
             accounts_with_mqtt_streams: BTreeSet::new(),
             #[cfg(debug_assertions)]
             mutant: None,

@@ -708,6 +708,7 @@ impl MatchSet {
         let extra = subject.len().saturating_sub(self.subject_len as usize);
         self.sid_len_max = self.sid_len_max.max((receiver.sid.len() + extra) as u32);
         self.has_imports = true;
+        self.has_short_prefixes |= receiver.sid.first() == DEVICE_MARK.first();
         Some(Target {
             sub: receiver.sub,
             conn,

@@ -1,4 +1,5 @@
-//! How the streams learn that a client may publish to the subject of its dead letters.
+//! How the streams learn that a client may publish to the subject of its dead letters, or a device
+//! to that of its delayed will.
 //!
 //! Only the server of a client knows its permissions. If they allow the subject that a request asks
 //! for, that server names it in the field `may_publish` of `Nats-Request-Info`. The proof travels
@@ -9,15 +10,21 @@ use serde::Deserialize;
 
 /// Key in the metadata of a consumer that names the subject of its dead letters.
 pub const DEAD_LETTER_KEY: &str = "gnatsd.dead_letter";
+/// Key that names the subject of the will in the [timer](crate::mqtt::timer) of a session.
+pub const WILL_KEY: &str = "gnatsd.mqtt.will_subject";
 
 /// Start of the subjects of all requests that create or update a consumer.
 pub(crate) const CONSUMER_REQUESTS: &[u8] = b"$JS.API.CONSUMER.";
 
-/// Returns the first value of [`DEAD_LETTER_KEY`] in the JSON of a request.
+/// Returns the first value of [`DEAD_LETTER_KEY`] or [`WILL_KEY`] in the JSON of a request.
 pub fn requested_subject(body: &[u8]) -> Option<String> {
-    let value = memchr::memmem::find_iter(body, DEAD_LETTER_KEY).find_map(|at| {
+    value_of(body, DEAD_LETTER_KEY).or_else(|| value_of(body, WILL_KEY))
+}
+
+fn value_of(body: &[u8], key: &str) -> Option<String> {
+    let value = memchr::memmem::find_iter(body, key).find_map(|at| {
         body[..at].strip_suffix(b"\"")?;
-        let rest = body[at + DEAD_LETTER_KEY.len()..].strip_prefix(b"\"")?;
+        let rest = body[at + key.len()..].strip_prefix(b"\"")?;
         rest.trim_ascii_start().strip_prefix(b":")
     })?;
     String::deserialize(&mut serde_json::Deserializer::from_slice(value)).ok()

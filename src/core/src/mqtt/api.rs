@@ -1,7 +1,7 @@
 //! The commands of a session, and its open requests to the streams.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
@@ -10,13 +10,20 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::ask::Ask;
+use super::headers::{LINE_END, START};
+use super::message::MessageCopy;
 use super::names::{Names, Stream};
+use super::record::{Owner, Record};
 use super::surroundings::{End, Surroundings};
 use crate::link::protocol::put_number;
 use crate::time::Time;
 
 /// How long an error that may be from another domain waits for a success from the own one.
 const DOUBT_TIME: Duration = Duration::from_secs(1);
+/// Pause before a request is sent again that no stream has taken.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Bytes of the copies of requests from which the device waits.
+const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Values of `err_code`.
 pub(super) mod code {
@@ -29,6 +36,8 @@ pub(super) mod code {
     pub(crate) const NO_STREAM: u32 = 10059;
     pub(crate) const NOT_ENABLED: u32 = 10076;
     pub(crate) const NOT_STORED: u32 = 10077;
+    /// Those for a limit of a stream, an account or a server.
+    pub(crate) const FULL: &[u32] = &[10002, 10023, 10028, 10047, 10054, NOT_STORED];
 }
 
 /// Error of the API. A status or a timeout has no `err_code`.
@@ -84,6 +93,14 @@ impl Found {
     }
 }
 
+/// Configuration in the answer about a consumer.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Config {
+    pub(super) metadata: BTreeMap<String, String>,
+    pub(super) inactive_threshold: u64,
+}
+
 /// The fields of all answers that a session needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -94,8 +111,10 @@ pub(super) struct Answer<'a> {
     pub(super) seq: u64,
     pub(super) duplicate: bool,
     pub(super) message: Option<Found>,
+    pub(super) config: Config,
     pub(super) num_ack_pending: u64,
     pub(super) num_pending: u64,
+    pub(super) push_bound: bool,
 }
 
 impl<'a> Answer<'a> {
@@ -134,6 +153,24 @@ impl<'a> Answer<'a> {
     }
 }
 
+/// An open request.
+#[derive(Clone, Debug)]
+struct Request {
+    deadline: Time,
+    ask: Ask,
+    /// Its command, if it may be sent again.
+    copy: Box<[u8]>,
+    attempt: Attempt,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attempt {
+    First,
+    /// No stream has taken it, as while a leader hands over.
+    Due,
+    Repeated,
+}
+
 /// The client's side of the JetStream API.
 #[derive(Clone, Debug)]
 pub(super) struct Api {
@@ -142,22 +179,34 @@ pub(super) struct Api {
     is_remote: bool,
     /// Whether streams of other domains can get what the session stores.
     has_neighbours: bool,
+    /// Whether the streams can be on other servers.
+    has_peers: bool,
     /// Start of the reply subjects, whose last token is the number of a request.
     inbox: Box<str>,
     /// Commands, of which the first `done_bytes` have run.
     commands: Vec<u8>,
     done_bytes: usize,
-    /// Requests with their deadlines, from the oldest open one on, which has the number `first`.
-    requests: VecDeque<Option<(Time, Ask)>>,
+    /// Requests from the oldest open one on, which has the number `first`.
+    requests: VecDeque<Option<Request>>,
     first: u64,
+    copy_bytes: usize,
+    /// Number of the requests that are past their first attempt, and the time of the next one.
+    retries: usize,
+    retry_at: Time,
     /// Errors for requests that count from a time on, unless a success comes first.
     doubts: VecDeque<(Time, u64, Error)>,
 }
 
 impl Api {
-    pub(super) fn new(names: Names, is_remote: bool, has_leaves: bool, inbox: String) -> Self {
+    pub(super) fn new(
+        names: Names,
+        is_remote: bool,
+        [has_leaves, has_routes]: [bool; 2],
+        inbox: String,
+    ) -> Self {
         Api {
             has_neighbours: has_leaves || !names.domain.is_empty(),
+            has_peers: has_leaves || has_routes,
             names,
             is_remote,
             inbox: inbox.into(),
@@ -165,6 +214,9 @@ impl Api {
             done_bytes: 0,
             requests: VecDeque::new(),
             first: 0,
+            copy_bytes: 0,
+            retries: 0,
+            retry_at: Time::NEVER,
             doubts: VecDeque::new(),
         }
     }
@@ -175,6 +227,12 @@ impl Api {
 
     pub(super) fn is_remote(&self) -> bool {
         self.is_remote
+    }
+
+    /// Returns whether the device must wait. New messages must not overtake repeated ones.
+    #[inline]
+    pub(super) fn is_busy(&self) -> bool {
+        self.retries > 0 || self.copy_bytes >= COPY_BYTES_MAX
     }
 
     pub(super) fn has_commands(&self) -> bool {
@@ -220,49 +278,84 @@ impl Api {
         self.command(|out, _| out.extend(words.join(&b' ')));
     }
 
+    /// Subscribes to a consumer, if the record still has it.
+    pub(super) fn listen(&mut self, record: &Record, owner: &Owner) {
+        if let Some(consumer) = record.consumer(owner) {
+            self.subscribe(
+                consumer.deliver_subject.as_bytes(),
+                owner.queue(),
+                &owner.sid(),
+            );
+        }
+    }
+
     pub(super) fn unsubscribe(&mut self, sid: &[u8]) {
         self.command(|out, _| out.extend([b"UNSUB ", sid].concat()));
     }
 
-    /// Publishes to the subject with these parts, which must have no separators.
-    fn write(&mut self, subject: &[&[u8]], number: Option<u64>, headers: &[u8], payload: &[u8]) {
+    /// Publishes a message. Its reply subject is that of the request with this `number`, if any.
+    fn write(&mut self, message: &MessageCopy<'_>, number: Option<u64>) {
+        let lines_len: usize = message.lines.iter().map(|it| it.len()).sum();
+        let [start, end] = [START, LINE_END].map(|it| if lines_len > 0 { it } else { b"" });
+        let headers_len = start.len() + lines_len + end.len();
         self.command(|out, inbox| {
-            out.reserve(headers.len() + payload.len() + 256);
-            out.extend_from_slice(&b"HPUB "[usize::from(headers.is_empty())..]);
-            subject.iter().for_each(|it| out.extend_from_slice(it));
+            out.reserve(headers_len + message.payload.len() + 256);
+            out.extend_from_slice(&b"HPUB "[usize::from(headers_len == 0)..]);
+            message
+                .subject
+                .iter()
+                .for_each(|it| out.extend_from_slice(it));
             out.push(b' ');
             if let Some(number) = number {
                 out.extend_from_slice(inbox.as_bytes());
                 put_number(out, number);
                 out.push(b' ');
-            }
-            if !headers.is_empty() {
-                put_number(out, headers.len());
+            } else if !message.reply.is_empty() {
+                out.extend_from_slice(message.reply);
                 out.push(b' ');
             }
-            put_number(out, headers.len() + payload.len());
-            for part in [b"\r\n", headers, payload] {
-                out.extend_from_slice(part);
+            if headers_len > 0 {
+                put_number(out, headers_len);
+                out.push(b' ');
             }
+            put_number(out, headers_len + message.payload.len());
+            let parts = [&[LINE_END, start], message.lines, &[end, message.payload]];
+            parts
+                .iter()
+                .copied()
+                .flatten()
+                .for_each(|it| out.extend_from_slice(it));
         });
     }
 
-    pub(super) fn publish(&mut self, subject: &[&[u8]], headers: &[u8], payload: &[u8]) {
-        self.write(subject, None, headers, payload);
+    /// Publishes a message, whose subjects must have no separators.
+    pub(super) fn publish(&mut self, message: &MessageCopy<'_>) {
+        self.write(message, None);
     }
 
-    /// Sends a request, and returns its number.
+    /// Sends a message as a request, and returns its number.
     pub(super) fn request(
         &mut self,
         around: &Surroundings<'_>,
         ask: Ask,
-        subject: &[&[u8]],
-        [headers, payload]: [&[u8]; 2],
+        message: &MessageCopy<'_>,
     ) -> u64 {
         let number = self.first + self.requests.len() as u64;
-        let deadline = around.now + around.config.api_timeout;
-        self.requests.push_back(Some((deadline, ask)));
-        self.write(subject, Some(number), headers, payload);
+        let start = self.commands.len();
+        self.write(message, Some(number));
+        let may_repeat = self.has_peers && (ask.is_stored() || matches!(ask, Ask::Settle(_)));
+        let copy = Box::from(if may_repeat {
+            &self.commands[start..]
+        } else {
+            &[]
+        });
+        self.copy_bytes += <[u8]>::len(&copy);
+        self.requests.push_back(Some(Request {
+            deadline: around.now + around.config.api_timeout,
+            ask,
+            copy,
+            attempt: Attempt::First,
+        }));
         number
     }
 
@@ -282,19 +375,23 @@ impl Api {
             true => String::new(),
             false => body.to_string(),
         };
-        self.request(around, ask, &[subject.as_bytes()], [b"", body.as_bytes()])
+        self.request(
+            around,
+            ask,
+            &MessageCopy::new(&subject, &[], body.as_bytes()),
+        )
     }
 
-    /// Reads a message. `key` is `last_by_subj` or `next_by_subj`.
+    /// Reads a message.
     pub(super) fn get(
         &mut self,
         around: &Surroundings<'_>,
         ask: Ask,
         stream: Stream,
-        (key, subject): (&str, &str),
+        body: &serde_json::Value,
     ) {
         let request = format_args!("STREAM.MSG.GET.{}", stream.name());
-        self.call(around, ask, request, &json!({key: subject}));
+        self.call(around, ask, request, body);
     }
 
     pub(super) fn delete(&mut self, around: &Surroundings<'_>, ask: Ask, stream: Stream, seq: u64) {
@@ -314,19 +411,21 @@ impl Api {
         self.call(around, ask, request, body)
     }
 
-    fn slot(&mut self, number: u64) -> Option<&mut Option<(Time, Ask)>> {
+    fn slot(&mut self, number: u64) -> Option<&mut Option<Request>> {
         let place = usize::try_from(number.checked_sub(self.first)?).ok()?;
         self.requests.get_mut(place)
     }
 
     /// Ends a request, and returns its purpose if it was open.
     pub(super) fn close(&mut self, number: u64) -> Option<Ask> {
-        let (_, ask) = self.slot(number)?.take()?;
+        let request = self.slot(number)?.take()?;
+        self.copy_bytes -= request.copy.len();
+        self.retries -= usize::from(request.attempt != Attempt::First);
         while let Some(None) = self.requests.front() {
             self.requests.pop_front();
             self.first += 1;
         }
-        Some(ask)
+        Some(request.ask)
     }
 
     /// Reads a message to the inbox. Returns it if it ends a request.
@@ -338,8 +437,14 @@ impl Api {
     ) -> Option<(Ask, Answer<'a>)> {
         let number = subject.strip_prefix(self.inbox.as_bytes())?;
         let number = str::from_utf8(number).ok()?.parse().ok()?;
-        let is_stored = self.slot(number)?.as_ref()?.1.is_stored();
-        let answer = Answer::parse(headers, payload);
+        let request = self.slot(number)?.as_mut()?;
+        let (is_stored, answer) = (request.ask.is_stored(), Answer::parse(headers, payload));
+        if !request.copy.is_empty() && answer.error.iter().any(|it| it.is_status(503)) {
+            let is_first = mem::replace(&mut request.attempt, Attempt::Due) == Attempt::First;
+            self.retries += usize::from(is_first);
+            self.retry_at = self.retry_at.min(now + RETRY_PAUSE);
+            return None;
+        }
         let is_own = answer.domain == *self.names.domain;
         match answer.error {
             // The own stream may not have synced the message yet.
@@ -359,8 +464,30 @@ impl Api {
 
     pub(super) fn deadline(&self) -> Time {
         let request = self.requests.front().and_then(Option::as_ref);
-        let deadlines = [request.map(|it| it.0), self.doubts.front().map(|it| it.0)];
-        deadlines.into_iter().flatten().min().unwrap_or(Time::NEVER)
+        let deadlines = [
+            request.map(|it| it.deadline),
+            self.doubts.front().map(|it| it.0),
+        ];
+        deadlines
+            .into_iter()
+            .flatten()
+            .fold(self.retry_at, Time::min)
+    }
+
+    /// Sends the requests again whose pause is over.
+    pub(super) fn retry(&mut self, now: Time) {
+        if self.retry_at <= now {
+            self.retry_at = Time::NEVER;
+            for request in self
+                .requests
+                .iter_mut()
+                .flatten()
+                .filter(|it| it.attempt == Attempt::Due)
+            {
+                request.attempt = Attempt::Repeated;
+                self.commands.extend_from_slice(&request.copy);
+            }
+        }
     }
 
     /// Ends a request whose time is over.
@@ -371,8 +498,8 @@ impl Api {
             }
         }
         let is_held = self.has_commands();
-        let (deadline, _) = self.requests.front_mut()?.as_mut()?;
-        if *deadline > around.now {
+        let first = self.requests.front()?.as_ref()?;
+        if first.deadline > around.now {
             return None;
         } else if is_held {
             // A busy stream holds its publishers, so the request may not have left yet.
@@ -380,7 +507,7 @@ impl Api {
             self.requests
                 .iter_mut()
                 .flatten()
-                .for_each(|it| it.0 = later);
+                .for_each(|it| it.deadline = later);
             return None;
         }
         let error = Error::status(504, "the streams do not answer in time");

@@ -3,6 +3,7 @@
 use super::filter::Filter;
 use super::names::Stream;
 use super::record::Owner;
+use crate::proto::mqtt::Reason;
 
 /// Step of CONNECT, SUBSCRIBE or UNSUBSCRIBE. Those between two waits run at the same time.
 #[derive(Clone, Debug)]
@@ -16,6 +17,10 @@ pub(super) enum Step {
     /// Deletes the record with this sequence.
     DeleteRecord(u64),
     PurgeHeld,
+    /// Asks the timer whether the session has expired.
+    CheckTimer,
+    /// Gives the timer the expiry and the will of this connection.
+    SetTimer,
     /// Looks for a consumer of the record.
     Check(Owner),
     Create(Owner),
@@ -27,11 +32,13 @@ pub(super) enum Step {
     Delete(Stream, Box<str>),
     /// Sends CONNACK, which says whether a session was present.
     Accept(bool),
+    /// Lets deliveries pass again, after some have been dropped.
+    TakeDeliveries,
     /// Removes the filters whose consumers were refused.
     Undo,
     /// Sends SUBACK with this identifier.
     Subscribed(u16),
-    Unsubscribed(u16),
+    Unsubscribed(u16, Box<[Reason]>),
 }
 
 /// The retained messages for one subject of a filter.
@@ -40,6 +47,10 @@ pub(super) struct Read {
     pub(super) filter: Filter,
     pub(super) place: usize,
     pub(super) qos: u8,
+    /// Subscription identifier, or 0.
+    pub(super) id: u32,
+    /// The next sequence, if get requests read all messages because no consumer can be created.
+    pub(super) walk_from: Option<u64>,
 }
 
 /// Purpose of a request.
@@ -50,11 +61,13 @@ pub(super) enum Ask {
     Store(u64, Stream),
     /// Like `Store`, for the empty message that removes a retained one.
     Remove(u64),
-    /// The held message for the PUBREL with this number is read, or deleted.
-    LoadHeld(u64),
+    /// The held message for the PUBREL with this number is read. With an identifier, it can also be
+    /// on the subject that nats-server has for that.
+    LoadHeld(u64, Option<u16>),
+    /// That message is deleted.
     DeleteHeld(u64),
-    /// A marker is stored.
-    Mark,
+    /// A marker is stored for the delivery with this identifier.
+    Mark(u16),
     /// A consumer takes the acknowledgement of the delivery with this identifier.
     Settle(u16),
     /// The first retained message for a subject is read.
@@ -73,7 +86,7 @@ impl Ask {
     /// answer, too.
     pub(super) fn is_stored(&self) -> bool {
         match self {
-            Ask::Store(..) | Ask::Remove(_) | Ask::Mark => true,
+            Ask::Store(..) | Ask::Remove(_) | Ask::Mark(_) => true,
             Ask::Step(step) => matches!(**step, Step::Save),
             _ => false,
         }

@@ -8,13 +8,13 @@ use super::ask::{Read, Step};
 use super::control::Control;
 use super::filter::Filter;
 use super::names::Stream;
-use super::record::{Record, Subscription};
+use super::record::{Extras, Owner, Record, Subscription};
 use super::retained::Retained;
 use super::surroundings::{End, Surroundings};
-use crate::proto::mqtt::write;
+use crate::proto::mqtt::{FilterOptions, Reason, RetainHandling, write};
 
-/// The filters of a SUBSCRIBE with their QoS. `None` is one that is refused.
-pub(super) type Granted = Vec<Option<(Filter, u8)>>;
+/// A filter of a packet with its options, or why it is refused.
+pub(crate) type Asked = Result<(Filter, FilterOptions), Reason>;
 
 /// Ends the consumers of a filter, and returns the steps that delete them.
 fn end_consumers(api: &mut Api, filter: &Filter, own: &mut Subscription) -> Vec<Step> {
@@ -51,40 +51,53 @@ pub(super) fn subscribe(
     control: &mut Control,
     (api, around): (&mut Api, &Surroundings<'_>),
     id: u16,
-    granted: &mut Granted,
+    granted: &mut [Asked],
 ) {
     let sizes = control
         .record
         .filters
         .iter()
-        .map(|it| Record::bytes_for(it.0, it.1.qos));
+        .map(|it| Record::bytes_for(it.0, it.1.qos, it.1.extras));
     let is_clean = control.record.is_clean;
     let mut bytes = if is_clean { 0 } else { sizes.sum() };
     let (mut added, mut has_changed) = (Vec::new(), false);
     for entry in granted {
-        let Some((filter, qos)) = entry else { continue };
-        *qos = (*qos).min(match control.has_streams() {
+        let Ok((filter, options)) = entry else {
+            continue;
+        };
+        options.qos = options.qos.min(match control.has_streams() {
             // Another member would get a message with QoS 2 again.
             true if around.config.downgrades_qos2 || filter.queue().is_some() => 1,
             true => 2,
             false => 0,
         });
-        let old = control.record.filters.get(filter).map(|it| it.qos);
-        if old == Some(*qos) {
+        let extras = Extras {
+            is_no_local: options.is_no_local,
+            keeps_retain_flag: options.keeps_retain_flag,
+            id: options.id,
+        };
+        let record = &mut control.record;
+        let old = record.filters.get(filter).map(|it| (it.qos, it.extras));
+        if old.is_some() && options.retain_handling == RetainHandling::IfNew {
+            options.retain_handling = RetainHandling::Never;
+        }
+        if old == Some((options.qos, extras)) {
             continue;
         }
-        bytes += Record::bytes_for(filter, *qos);
+        bytes += Record::bytes_for(filter, options.qos, extras);
         // The record is a message, which other servers must accept.
         if !is_clean && old.is_none() && bytes > around.payload_bytes_max {
-            refuse(api, &mut control.record, filter);
-            *entry = None;
+            refuse(api, record, filter);
+            *entry = Err(Reason::QuotaExceeded);
             continue;
         }
-        let own = control.record.filters.entry(filter.clone()).or_default();
+        record.has_extras |= extras != Extras::default();
+        record.has_no_local |= extras.is_no_local;
+        let own = record.filters.entry(filter.clone()).or_default();
         // An older subscription gets its messages directly until its consumers exist.
-        (own.qos, has_changed) = (*qos, true);
+        (own.qos, own.extras, has_changed) = (options.qos, extras, true);
         own.is_stored |= old.is_none();
-        if *qos == 0 {
+        if own.qos == 0 {
             let steps = end_consumers(api, filter, own);
             control.plan(steps);
         }
@@ -94,20 +107,34 @@ pub(super) fn subscribe(
         control.plan(save(&control.record));
     }
     control.refused = Some(Vec::new());
-    control.plan(added.iter().cloned().map(Step::Create));
+    // The consumer of a shared filter may exist, and have a longer life than this member needs.
+    let create = |it: &Owner| {
+        it.queue()
+            .map_or(Step::Create as fn(_) -> _, |_| Step::Check)(it.clone())
+    };
+    control.plan(added.iter().map(create));
     control.plan([Step::Wait, Step::Undo, Step::Subscribed(id)]);
     control.plan(added.into_iter().map(Step::Listen));
 }
 
 /// Makes [`Step::Undo`], and returns why the first filter was refused.
-pub(super) fn undo(control: &mut Control, api: &mut Api, granted: &mut Granted) -> Option<End> {
+pub(super) fn undo(control: &mut Control, api: &mut Api, granted: &mut [Asked]) -> Option<End> {
     let mut refused = control.refused.take().filter(|it| !it.is_empty())?;
     let mut steps = Vec::new();
-    for (filter, _) in &refused {
-        steps.extend(refuse(api, &mut control.record, filter));
+    for (owner, _) in &refused {
+        match owner {
+            Owner::Filter(filter, _) => steps.extend(refuse(api, &mut control.record, filter)),
+            // QoS 2 then holds only within a connection.
+            Owner::Markers => control.record.markers = None,
+        }
+    }
+    if refused.iter().any(|it| it.0 != Owner::Markers) {
+        control.deny_presence();
     }
     for entry in granted {
-        entry.take_if(|it| !control.record.filters.contains_key(&it.0));
+        if matches!(entry, Ok(it) if !control.record.filters.contains_key(&it.0)) {
+            *entry = Err(Reason::QuotaExceeded);
+        }
     }
     steps.extend(save(&control.record));
     control.plan_first(steps);
@@ -119,36 +146,51 @@ pub(super) fn confirm(
     (control, retained): (&mut Control, &mut Retained),
     around: &mut Surroundings<'_>,
     id: u16,
-    granted: Granted,
+    granted: Vec<Asked>,
 ) {
-    let code = |it: &Option<(Filter, u8)>| it.as_ref().map_or(write::REFUSED, |it| it.1);
-    around.out.push(&write::suback(
-        id,
-        &Vec::from_iter(granted.iter().map(code)),
-    ));
-    for (filter, qos) in granted.into_iter().flatten() {
+    let results = granted
+        .iter()
+        .map(|it| Ok(it.as_ref().map_err(|it| *it)?.1.qos));
+    write::suback(&mut around.out.bytes, around.terms.version, id, results);
+    for (filter, options) in granted.into_iter().flatten() {
         if let Some(own) = control.record.filters.get_mut(&filter) {
             own.is_stored = own.qos > 0;
         }
-        if filter.queue().is_none() && control.has_streams() {
+        let is_wanted = options.retain_handling != RetainHandling::Never;
+        if is_wanted && filter.queue().is_none() && control.has_streams() {
             for (place, _) in filter.subjects() {
-                let filter = filter.clone();
-                retained.add(Read { filter, place, qos });
+                let (filter, qos, id) = (filter.clone(), options.qos, options.id);
+                retained.add(Read {
+                    filter,
+                    place,
+                    qos,
+                    id,
+                    walk_from: None,
+                });
             }
         }
     }
 }
 
 /// Plans an UNSUBSCRIBE.
-pub(super) fn unsubscribe(control: &mut Control, api: &mut Api, id: u16, filters: Granted) {
-    let count = control.record.filters.len();
-    for (filter, _) in filters.into_iter().flatten() {
-        if let Some(mut own) = control.record.filters.remove(&filter) {
-            control.plan(end_consumers(api, &filter, &mut own));
-        }
-    }
-    if control.record.filters.len() < count {
+pub(super) fn unsubscribe(control: &mut Control, api: &mut Api, id: u16, filters: Vec<Asked>) {
+    let mut remove = |entry: Asked| {
+        let (filter, _) = entry?;
+        let found = control.record.filters.remove(&filter);
+        control.plan(end_consumers(
+            api,
+            &filter,
+            &mut found.ok_or(Reason::NoSubscription)?,
+        ));
+        Ok(Reason::Success)
+    };
+    let reasons = Box::from_iter(
+        filters
+            .into_iter()
+            .map(|it| remove(it).unwrap_or_else(|it| it)),
+    );
+    if reasons.contains(&Reason::Success) {
         control.plan(save(&control.record));
     }
-    control.plan([Step::Wait, Step::Unsubscribed(id)]);
+    control.plan([Step::Wait, Step::Unsubscribed(id, reasons)]);
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api::Api;
 use super::filter::CLAIMS_SID;
+use super::message::MessageCopy;
 use super::names::Stream;
 
 /// The place of a connection among those of its server.
@@ -46,7 +47,7 @@ impl Claimant {
         let subject = format!("$MQTT.JSA.{}.SP.{}.claim", self.server, names.hash);
         let payload = serde_json::to_vec(&claim).expect("all keys are texts");
         api.subscribe(pattern.as_bytes(), None, CLAIMS_SID);
-        api.publish(&[subject.as_bytes()], b"", &payload);
+        api.publish(&MessageCopy::new(&subject, &[], &payload));
     }
 
     /// Returns whether a notice ends this connection, whose record has this `sequence`.

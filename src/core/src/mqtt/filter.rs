@@ -8,9 +8,6 @@ use crate::link::protocol::has_separator;
 use crate::proto::mqtt::topic;
 use crate::subject::is_valid_subscription;
 
-/// Start of a filter whose messages a group of devices shares.
-const SHARED: &str = "$share/";
-
 /// A valid filter, as its queue group, a dot and its pattern. A queue group has no dot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Filter(Box<[u8]>);
@@ -26,14 +23,14 @@ impl Filter {
     pub(crate) fn new(text: &str, bytes_max: usize) -> Option<Self> {
         let mut queue = Vec::new();
         let mut rest = text;
-        if let Some(shared) = text.strip_prefix(SHARED) {
+        if let Some(shared) = text.strip_prefix(topic::SHARED) {
             let group;
             (group, rest) = shared
                 .split_once('/')
                 .filter(|it| !it.0.is_empty() && !it.0.contains(['+', '#']))?;
             topic::push_subject(&mut queue, group)?;
         }
-        Filter::from_parts(&queue, &topic::pattern(rest)?).filter(|it| it.len() <= bytes_max)
+        Filter::from_parts(&queue, &topic::pattern(rest)?).filter(|it| it.0.len() <= bytes_max)
     }
 
     /// Checks a filter that a record has. `queue` is empty unless it is shared.
@@ -47,8 +44,9 @@ impl Filter {
         is_valid.then(|| Filter(key.into()))
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
+    /// Returns the queue group, a dot and the pattern.
+    pub(super) fn key(&self) -> &[u8] {
+        &self.0
     }
 
     pub(crate) fn queue(&self) -> Option<&[u8]> {
@@ -96,6 +94,8 @@ pub(super) enum Purpose<'a> {
 pub(super) const ANSWERS_SID: &[u8] = b"~a";
 pub(super) const CLAIMS_SID: &[u8] = b"~c";
 pub(super) const MARKERS_SID: &[u8] = b"~m";
+/// Sid of a subscription that gets nothing, and only shows that the device is connected.
+pub(super) const TIMER_SID: &[u8] = b"~p";
 
 impl<'a> Purpose<'a> {
     #[inline]
@@ -129,7 +129,7 @@ mod tests {
         let key = filter.borrow();
         assert_eq!(Purpose::of(&filter.direct_sid(1)), Purpose::Direct(key));
         assert_eq!(Purpose::of(&filter.stored_sid(0)), Purpose::Stored(key));
-        for sid in [ANSWERS_SID, CLAIMS_SID, MARKERS_SID] {
+        for sid in [ANSWERS_SID, CLAIMS_SID, MARKERS_SID, TIMER_SID] {
             assert!(sid.starts_with(DEVICE_MARK) && !is_direct(sid));
         }
     }

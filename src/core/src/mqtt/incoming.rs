@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use serde_json::json;
+
 use super::api::{Answer, Api, Error, Found, code};
 use super::ask::Ask;
-use super::message::DeviceMessage;
+use super::headers::{self, LINE_END, RESPONSE, RETAIN};
+use super::message::{DeviceMessage, MessageCopy};
 use super::names::{Stream, header};
 use super::surroundings::{End, Surroundings};
 use crate::link::protocol::has_separator;
-use crate::proto::mqtt::{Ack, write};
+use crate::proto::mqtt::{Ack, Reason, write};
+use crate::subject::{is_reserved_reply, is_valid_literal};
 
 /// Most packets that wait for the streams. Source: nats-server 2.15.
 const PACKETS_MAX: usize = 1024;
@@ -20,7 +24,7 @@ const RELEASED_BYTES_MAX: usize = 1024 * 1024;
 pub(super) enum Reply {
     None,
     Pong,
-    Ack(Ack, u16),
+    Ack(Ack, u16, Reason),
 }
 
 /// A held message whose PUBREL has come, until its copies are stored.
@@ -28,6 +32,8 @@ pub(super) enum Reply {
 struct Released {
     sequence: u64,
     subject: Vec<u8>,
+    reply: Vec<u8>,
+    lines: Vec<u8>,
     payload: Vec<u8>,
     is_retained: bool,
 }
@@ -37,7 +43,30 @@ impl Released {
         let headers = found.headers();
         let flags = header(&headers, "Nmqtt-Pub")?.get(1);
         let flags = flags.and_then(|&it| char::from(it).to_digit(16));
+        // Any client of the streams could have written the headers.
+        let own = [
+            "Nmqtt-Pub",
+            "Nmqtt-Subject",
+            "Nmqtt-Mapped",
+            RESPONSE,
+            RETAIN,
+        ];
+        let mut lines = Vec::new();
+        for (name, value) in headers::fields(&headers) {
+            if !own.contains(&name)
+                && (name.starts_with("Nmqtt-") || !headers::is_reserved(name.as_bytes()))
+            {
+                headers::push_line(&mut lines, name, |it| it.extend(value.bytes()));
+            }
+        }
+        let is_valid =
+            |it: &&[u8]| is_valid_literal(it) && !has_separator(it) && !is_reserved_reply(it);
         Some(Released {
+            reply: header(&headers, RESPONSE)
+                .filter(is_valid)
+                .unwrap_or_default()
+                .to_vec(),
+            lines,
             sequence: found.seq,
             subject: header(&headers, "Nmqtt-Subject")?.to_vec(),
             payload: found.payload(),
@@ -48,6 +77,8 @@ impl Released {
     fn message(&self) -> DeviceMessage<'_> {
         DeviceMessage {
             subject: &self.subject,
+            reply: &self.reply,
+            lines: &self.lines,
             payload: &self.payload,
             qos: 2,
             is_retained: self.is_retained,
@@ -76,6 +107,8 @@ pub(super) struct Incoming {
     /// Identifiers of a clean session between PUBLISH and PUBREL. It needs no held messages,
     /// because its device repeats nothing on another connection.
     unreleased: BTreeSet<u16>,
+    /// Whether the device gets no more answers, because its connection ends.
+    is_mute: bool,
 }
 
 impl Incoming {
@@ -93,6 +126,16 @@ impl Incoming {
 
     pub(super) fn trim(&mut self) {
         self.waiting.shrink_to_fit();
+    }
+
+    pub(super) fn stop_replies(&mut self) {
+        self.is_mute = true;
+    }
+
+    /// Forgets the packets, because the streams have failed.
+    pub(super) fn give_up(&mut self) {
+        self.first += self.waiting.len() as u64;
+        self.waiting.clear();
     }
 
     fn next_number(&self) -> u64 {
@@ -113,9 +156,10 @@ impl Incoming {
         while let Some(packet) = self.waiting.pop_front_if(|it| it.requests == 0) {
             self.first += 1;
             match packet.reply {
+                _ if self.is_mute => {}
                 Reply::None => {}
-                Reply::Pong => around.out.push(write::PONG),
-                Reply::Ack(ack, id) => around.out.push(&write::ack(ack, id)),
+                Reply::Pong => around.out.bytes.extend_from_slice(write::PONG),
+                Reply::Ack(ack, id, reason) => write::ack(&mut around.out.bytes, ack, id, reason),
             }
         }
     }
@@ -131,23 +175,18 @@ impl Incoming {
         let number = self.next_number();
         let requests = match message.qos {
             2 if !is_clean => {
-                let start = format!("NATS/1.0\r\nNmqtt-Pub:2{:x}\r\n", message.flags());
-                let headers = [
-                    start.as_bytes(),
-                    b"Nmqtt-Subject:",
-                    message.subject,
-                    b"\r\n\r\n",
-                ];
-                let (ask, subject) = (Ask::Store(number, Stream::Held), api.names.held(id));
-                let body = [&headers.concat(), message.payload];
-                api.request(around, ask, &[subject.as_bytes()], body);
+                let start = format!("Nmqtt-Pub:2{:x}\r\nNmqtt-Subject:", message.flags());
+                let own = [start.as_bytes(), message.subject].concat();
+                let (subject, lines) = (api.names.held(id), message.stored_lines([&own, LINE_END]));
+                let copy = MessageCopy::new(&subject, &lines, message.payload);
+                api.request(around, Ask::Store(number, Stream::Held), &copy);
                 1
             }
             // [MQTT-4.3.3-2]
             2 if !self.unreleased.insert(id) => 0,
             _ => spread(api, around, number, message, None),
         };
-        self.reply(around, reply_to(message.qos, id), requests);
+        self.reply(around, reply_to(message.qos, id, Reason::Success), requests);
     }
 
     /// Takes a PUBREL.
@@ -159,29 +198,52 @@ impl Incoming {
     ) {
         self.unreleased.remove(&id);
         if !is_clean {
-            let (ask, subject) = (Ask::LoadHeld(self.next_number()), api.names.held(id));
-            api.get(around, ask, Stream::Held, ("last_by_subj", &subject));
+            let (ask, subject) = (
+                Ask::LoadHeld(
+                    self.next_number(),
+                    (!api.names.domain.is_empty()).then_some(id),
+                ),
+                api.names.held(id),
+            );
+            api.get(around, ask, Stream::Held, &json!({"last_by_subj": subject}));
             self.is_loading = true;
         }
-        self.reply(around, Reply::Ack(Ack::Completed, id), (!is_clean).into());
+        self.reply(
+            around,
+            Reply::Ack(Ack::Completed, id, Reason::Success),
+            (!is_clean).into(),
+        );
     }
 
-    /// Takes the answer to a request for the packet with this number.
+    /// Takes the answer to a request for the packet with this number. Returns why a message of
+    /// MQTT 5 is refused, which does not end its connection.
     pub(super) fn answer(
         &mut self,
         (api, around): (&mut Api, &mut Surroundings<'_>),
         number: u64,
         ask: &Ask,
         answer: &Answer<'_>,
-    ) -> Result<(), End> {
-        let packet = &mut self.waiting[(number - self.first) as usize];
+    ) -> Result<Option<End>, End> {
+        let mut refusal = None;
+        let Some(place) = number.checked_sub(self.first) else {
+            return Ok(None);
+        };
+        let packet = &mut self.waiting[place as usize];
         packet.requests -= 1;
         let is_repeated =
             |it: &Error| it.err_code == code::NOT_STORED && it.description.contains("per subject");
         match ask {
             // The stream keeps the first message for each identifier.
             Ask::Store(_, Stream::Held) if answer.error.as_ref().is_some_and(is_repeated) => {}
-            Ask::LoadHeld(_) => {
+            Ask::LoadHeld(_, Some(id)) if answer.has_code(&[code::NO_MESSAGE]) => {
+                let (ask, subject) = (
+                    Ask::LoadHeld(number, None),
+                    api.names.held_by_nats_server(id),
+                );
+                api.get(around, ask, Stream::Held, &json!({"last_by_subj": subject}));
+                packet.requests = 1;
+            }
+            Ask::LoadHeld(..) => {
                 answer.check("read a message with QoS 2", &[code::NO_MESSAGE])?;
                 self.is_loading = false;
                 if let Some(found) = &answer.message {
@@ -198,15 +260,27 @@ impl Incoming {
                     answer.check("finish a message with QoS 2", &gone)?;
                 }
             }
-            _ => answer.check("store a message", &[])?,
+            _ => match (answer.check("store a message", &[]), &mut packet.reply) {
+                (Err(end), Reply::Ack(ack @ (Ack::Accepted | Ack::Received), id, reason))
+                    if around.is_v5() && answer.has_code(code::FULL) =>
+                {
+                    // No PUBREL follows a refusal. [MQTT5-4.3.3-9]
+                    if *ack == Ack::Received {
+                        self.unreleased.remove(id);
+                    }
+                    (*reason, refusal) = (Reason::QuotaExceeded, Some(end));
+                }
+                (result, _) => result?,
+            },
         }
         match (ask, &packet.released) {
+            _ if refusal.is_some() => {}
             (Ask::Remove(_), _) => api.delete(around, Ask::Nothing, Stream::Retained, answer.seq),
             // Only the stream knows whether an earlier PUBREL has come this far.
             (Ask::Store(_, Stream::Messages), Some(released)) if !answer.duplicate => {
                 released.message().for_each_copy(|it| {
                     if !it.is_stored() {
-                        api.publish(&it.subject, it.headers, it.payload);
+                        api.publish(&it);
                     }
                 });
             }
@@ -223,7 +297,7 @@ impl Incoming {
             );
         }
         self.send_replies(around);
-        Ok(())
+        Ok(refusal)
     }
 }
 
@@ -245,11 +319,11 @@ impl Waiting {
     }
 }
 
-pub(super) fn reply_to(qos: u8, id: u16) -> Reply {
+pub(super) fn reply_to(qos: u8, id: u16, reason: Reason) -> Reply {
     match qos {
         0 => Reply::None,
-        1 => Reply::Ack(Ack::Accepted, id),
-        _ => Reply::Ack(Ack::Received, id),
+        1 => Reply::Ack(Ack::Accepted, id, reason),
+        _ => Reply::Ack(Ack::Received, id, reason),
     }
 }
 
@@ -266,20 +340,26 @@ fn spread(
     let with_id = held.map(|sequence| {
         let domain = &api.names.domain;
         let dash = if domain.is_empty() { "" } else { "-" };
-        format!("NATS/1.0\r\nNmqtt-Pub:2\r\nNats-Msg-Id:q2-{sequence}{dash}{domain}\r\n\r\n")
+        format!("Nats-Msg-Id:q2-{sequence}{dash}{domain}\r\n")
     });
     let mut requests = 0;
     message.for_each_copy(|copy| {
-        let (ask, headers) = match (copy.stream, &with_id) {
+        match (copy.stream, &with_id) {
             (None, Some(_)) => return,
-            (None, None) => return api.publish(&copy.subject, copy.headers, copy.payload),
+            (None, None) => return api.publish(&copy),
             (Some(Stream::Retained), _) if copy.payload.is_empty() => {
-                (Ask::Remove(number), copy.headers)
+                api.request(around, Ask::Remove(number), &copy)
             }
-            (Some(it @ Stream::Messages), Some(own)) => (Ask::Store(number, it), own.as_bytes()),
-            (Some(it), _) => (Ask::Store(number, it), copy.headers),
+            (Some(it @ Stream::Messages), Some(own)) => {
+                let lines = &[copy.lines, &[own.as_bytes()]].concat();
+                api.request(
+                    around,
+                    Ask::Store(number, it),
+                    &MessageCopy { lines, ..copy },
+                )
+            }
+            (Some(it), _) => api.request(around, Ask::Store(number, it), &copy),
         };
-        api.request(around, ask, &copy.subject, [headers, copy.payload]);
         requests += 1;
     });
     requests

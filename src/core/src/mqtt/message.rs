@@ -2,52 +2,60 @@
 
 use std::borrow::Cow;
 
+use super::headers::{LINE_END, QOS_LINES};
 use super::names::Stream;
-use crate::proto::mqtt::topic;
+use crate::proto::mqtt::{Reason, topic};
 use crate::subject::tokens;
 
-/// Header block of a message, for each QoS. Source: nats-server 2.15.
-pub(crate) const HEADERS: [&[u8]; 3] = [
-    b"NATS/1.0\r\nNmqtt-Pub:0\r\n\r\n",
-    b"NATS/1.0\r\nNmqtt-Pub:1\r\n\r\n",
-    b"NATS/1.0\r\nNmqtt-Pub:2\r\n\r\n",
-];
 /// Start of the subjects of Sparkplug B, whose topics begin with `spBv1.0/`.
 const SPARKPLUG: &[u8] = b"spBv1//0.";
 /// Start of the subjects on which the births of Sparkplug B are retained.
-pub(crate) const CERTIFICATES: &[u8] = b"$sparkplug.certificates.";
+pub(super) const CERTIFICATES: &[u8] = b"$sparkplug.certificates.";
 
 /// Message of a device, after the mappings of its account.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeviceMessage<'a> {
     pub(crate) subject: &'a [u8],
+    /// Subject of its response topic, or empty.
+    pub(crate) reply: &'a [u8],
+    /// Header lines for its other properties.
+    pub(crate) lines: &'a [u8],
     pub(crate) payload: &'a [u8],
     pub(crate) qos: u8,
     pub(crate) is_retained: bool,
 }
 
-/// Message that is published when the connection ends without DISCONNECT.
-#[derive(Clone, Debug)]
-pub(crate) struct Will {
-    pub(crate) subject: Vec<u8>,
-    pub(crate) payload: Vec<u8>,
-    pub(crate) qos: u8,
-    pub(crate) is_retained: bool,
-}
-
-/// One of the NATS messages for a [`DeviceMessage`].
+/// NATS message that a session publishes. A [`DeviceMessage`] causes several.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MessageCopy<'a> {
+pub(super) struct MessageCopy<'a> {
     /// The stream that stores it. Without one, it goes to the subscribers.
     pub(super) stream: Option<Stream>,
     /// The parts of the subject.
-    pub(crate) subject: [&'a [u8]; 3],
-    pub(crate) headers: &'a [u8],
-    pub(crate) payload: &'a [u8],
+    pub(super) subject: [&'a [u8]; 3],
+    /// Reply subject, or empty.
+    pub(super) reply: &'a [u8],
+    /// The parts of the header lines.
+    pub(super) lines: &'a [&'a [u8]],
+    pub(super) payload: &'a [u8],
 }
 
-impl MessageCopy<'_> {
-    pub(crate) fn is_stored(&self) -> bool {
+impl<'a> MessageCopy<'a> {
+    /// Returns a message of the session itself.
+    pub(super) fn new(
+        subject: &'a (impl AsRef<[u8]> + ?Sized),
+        lines: &'a [&'a [u8]],
+        payload: &'a [u8],
+    ) -> Self {
+        MessageCopy {
+            stream: None,
+            subject: [b"", b"", subject.as_ref()],
+            reply: b"",
+            lines,
+            payload,
+        }
+    }
+
+    pub(super) fn is_stored(&self) -> bool {
         self.stream.is_some()
     }
 }
@@ -59,8 +67,8 @@ impl DeviceMessage<'_> {
         self.qos == 0 && !self.is_retained && !self.subject.starts_with(SPARKPLUG)
     }
 
-    pub(crate) fn needs_streams(&self) -> bool {
-        self.qos > 0 || self.is_retained
+    pub(super) fn refusal_without_streams(&self) -> Option<Reason> {
+        refusal_without_streams(self.qos, self.is_retained)
     }
 
     /// Returns the flags of a PUBLISH for the message.
@@ -82,12 +90,24 @@ impl DeviceMessage<'_> {
         stamped.flatten().map_or(self.payload.into(), Cow::Owned)
     }
 
+    /// Returns the header lines of a stored copy, whose own lines come `first`.
+    pub(super) fn stored_lines<'a>(&'a self, first: [&'a [u8]; 2]) -> [&'a [u8]; 6] {
+        let [start, end] = match self.reply {
+            [] => [&b""[..]; 2],
+            _ => [b"Nmqtt-Response:", LINE_END],
+        };
+        [first[0], first[1], self.lines, start, self.reply, end]
+    }
+
     /// Passes each copy to `emit`.
-    pub(crate) fn for_each_copy(&self, mut emit: impl FnMut(MessageCopy<'_>)) {
+    pub(super) fn for_each_copy(&self, mut emit: impl FnMut(MessageCopy<'_>)) {
+        let flag = [&b""[..], b"Nmqtt-Retain:1\r\n"][usize::from(self.is_retained)];
+        let lines = self.stored_lines([QOS_LINES[usize::from(self.qos)], flag]);
         let direct = MessageCopy {
             stream: None,
             subject: [b"", b"", self.subject],
-            headers: HEADERS[usize::from(self.qos)],
+            reply: self.reply,
+            lines: &lines[..3],
             payload: self.payload,
         };
         emit(direct);
@@ -95,6 +115,7 @@ impl DeviceMessage<'_> {
             emit(MessageCopy {
                 stream: Some(Stream::Messages),
                 subject: [Stream::Messages.prefix().as_bytes(), b"", self.subject],
+                lines: &lines,
                 ..direct
             });
         }
@@ -104,7 +125,8 @@ impl DeviceMessage<'_> {
         if let Some(b"NBIRTH" | b"DBIRTH") = self.sparkplug_kind() {
             emit(MessageCopy {
                 subject: [b"", CERTIFICATES, self.subject],
-                headers: HEADERS[0],
+                reply: b"",
+                lines: &[QOS_LINES[0], self.lines],
                 ..direct
             });
             self.retain(CERTIFICATES, &mut emit);
@@ -119,14 +141,22 @@ impl DeviceMessage<'_> {
         }
         // A nats-server that shares the stream learns of a removal only by this sign.
         let sign = if self.payload.is_empty() { "-" } else { "" };
-        let flags = format!("\r\nNmqtt-RFlags:{sign}{:x}\r\n\r\n", self.flags() | 1);
+        let flags = format!("\r\nNmqtt-RFlags:{sign}{:x}\r\n", self.flags() | 1);
+        let own = [b"Nmqtt-RTopic:", &topic[..]].concat();
         emit(MessageCopy {
             stream: Some(Stream::Retained),
             subject: [Stream::Retained.prefix().as_bytes(), start, self.subject],
-            headers: &[b"NATS/1.0\r\nNmqtt-RTopic:", &topic[..], flags.as_bytes()].concat(),
+            reply: b"",
+            lines: &self.stored_lines([&own, flags.as_bytes()]),
             payload: self.payload,
         });
     }
+}
+
+/// Returns why an account without streams cannot take a message, if it needs them.
+pub(super) fn refusal_without_streams(qos: u8, is_retained: bool) -> Option<Reason> {
+    let of_qos = (qos > 0).then_some(Reason::QosNotSupported);
+    of_qos.or(is_retained.then_some(Reason::RetainNotSupported))
 }
 
 fn take_varint(rest: &mut &[u8]) -> Option<u64> {
@@ -169,6 +199,8 @@ mod tests {
     fn message<'a>(subject: &'a str, payload: &'a [u8]) -> DeviceMessage<'a> {
         DeviceMessage {
             subject: subject.as_bytes(),
+            reply: b"",
+            lines: b"",
             payload,
             qos: 0,
             is_retained: false,

@@ -11,13 +11,16 @@
 //! | --- | --- |
 //! | `config`, `names` | options; streams, subjects and headers |
 //! | `filter` | a filter, and the sids of its subscriptions |
-//! | `message` | the copies that a message of a device causes |
+//! | `headers` | the properties of MQTT 5 as headers |
+//! | `message`, `will` | the copies that a message of a device causes |
+//! | `packets` | messages as packets for the device |
 //! | `surroundings` | what the engine provides for a call, and the end of a session |
 //! | `record` | the filters and consumers of a session, and their stored form |
 //! | `ask`, `api` | requests to the streams, and their answers |
+//! | `timer` | the expiry of a session, and its delayed will |
 //! | `incoming` | PUBLISH and PUBREL of the device |
 //! | `outgoing` | deliveries with QoS 1 and 2 |
-//! | `retained` | retained messages for new filters |
+//! | `retained`, `shared` | retained messages for new filters; members of groups that hang |
 //! | `control`, `changes` | the steps of CONNECT; those of SUBSCRIBE and UNSUBSCRIBE |
 //! | `claim` | the notice that ends older connections with a client id |
 //! | `session` | the owner of all these |
@@ -29,18 +32,26 @@ mod claim;
 mod config;
 mod control;
 mod filter;
+pub(crate) mod headers;
 mod incoming;
 mod message;
 mod names;
 mod outgoing;
+mod packets;
 mod record;
 mod retained;
 mod session;
+mod shared;
 mod surroundings;
+pub mod timer;
+mod will;
 
+pub(crate) use changes::Asked;
 pub use config::MqttConfig;
 pub(crate) use filter::{Filter, is_direct};
-pub(crate) use message::{CERTIFICATES, DeviceMessage, HEADERS, Will};
-pub(crate) use names::{RESERVED_PREFIX, is_hidden};
+pub(crate) use message::DeviceMessage;
+pub(crate) use names::{RESERVED_PREFIX, assigned_id, is_hidden};
+pub(crate) use packets::{Packets, Publication, Terms};
 pub(crate) use session::{Arrival, Session, Start};
-pub(crate) use surroundings::{End, NOT_STORED, Packets, Surroundings};
+pub(crate) use surroundings::{End, Surroundings};
+pub use will::Will;

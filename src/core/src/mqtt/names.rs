@@ -20,7 +20,7 @@ pub(super) enum Stream {
 }
 
 impl Stream {
-    pub(super) fn name(self) -> &'static str {
+    pub(super) const fn name(self) -> &'static str {
         match self {
             Stream::Sessions => "$MQTT_sess",
             Stream::Messages => "$MQTT_msgs",
@@ -49,6 +49,11 @@ pub(super) fn hash(text: &str) -> String {
     Sha256::digest(text)[..8].iter().map(digit).collect()
 }
 
+/// Returns the client id for a device of MQTT 5 that has none.
+pub(crate) fn assigned_id(server_id: &str, cid: u64) -> String {
+    format!("{}{cid}", hash(server_id))
+}
+
 /// Returns whether `text` can be one token of a subject.
 pub(super) fn is_token(text: &str) -> bool {
     let is_odd = |it: char| it.is_whitespace() || it.is_control() || matches!(it, '.' | '*' | '>');
@@ -66,6 +71,14 @@ pub(super) struct Names {
 }
 
 impl Names {
+    pub(super) fn new(client_id: &str, domain: &str) -> Self {
+        Names {
+            client_id: client_id.into(),
+            hash: hash(client_id).into(),
+            domain: domain.into(),
+        }
+    }
+
     pub(super) fn record(&self) -> String {
         let dot = if self.domain.is_empty() { "" } else { "." };
         let prefix = Stream::Sessions.prefix();
@@ -76,8 +89,15 @@ impl Names {
         format!("{}pubrel.{}", Stream::Markers.prefix(), self.hash)
     }
 
-    /// Returns the subject of the held message with the identifier `last`.
-    pub(super) fn held(&self, last: impl std::fmt::Display) -> String {
+    /// Returns the subject of the held message with an identifier. The streams of other domains
+    /// store it, too, and can have a session with the same client id.
+    pub(super) fn held(&self, id: u16) -> String {
+        let dash = if self.domain.is_empty() { "" } else { "-" };
+        self.held_by_nats_server(format_args!("{id}{dash}{}", self.domain))
+    }
+
+    /// Returns the subject of a held message without a domain, whose last token is `last`.
+    pub(super) fn held_by_nats_server(&self, last: impl std::fmt::Display) -> String {
         /// Start of the token for an id that cannot be one. No id that stands for itself has it.
         const HASHED: &str = "/~";
         let (prefix, id) = (Stream::Held.prefix(), &*self.client_id);
@@ -113,15 +133,7 @@ mod tests {
 
     #[test]
     fn no_client_id_reaches_the_held_messages_of_another() {
-        let held = |id: &str| {
-            let (client_id, hash, domain) = (id.into(), hash(id).into(), "".into());
-            let names = Names {
-                client_id,
-                hash,
-                domain,
-            };
-            names.held(7)
-        };
+        let held = |id: &str| Names::new(id, "").held(7);
         assert_eq!(held("a/b"), "$MQTT.qos2.in.a/b.7");
         let alias = format!("/~{}", hash("a.b"));
         assert_eq!(held("a.b"), format!("$MQTT.qos2.in.{alias}.7"));

@@ -10,12 +10,15 @@ use std::ops::RangeInclusive;
 
 use super::api::{Answer, Api};
 use super::ask::Ask;
+use super::message::MessageCopy;
 use super::names::{Stream, header, is_token};
-use super::record::Record;
+use super::packets::{Kept, Publication};
+use super::record::{Record, SHARED_PREFIX};
 use super::surroundings::{End, Surroundings};
 use crate::proto::mqtt::Ack;
-use crate::proto::mqtt::write::{self, Head};
+use crate::proto::mqtt::write::Head;
 use crate::subject::tokens;
+use crate::time::Time;
 
 /// Identifiers for retained messages, and for those with QoS 1 whose own one is in use. The lower
 /// ones follow from the sequences in the stream, so they are the same after a restart.
@@ -64,7 +67,24 @@ impl<'a> Receipt<'a> {
     }
 
     pub(super) fn acknowledge(&self, api: &mut Api) {
-        api.publish(&[self.subject], b"", b"");
+        acknowledge(api, self.subject);
+    }
+
+    fn is_shared(&self) -> bool {
+        self.consumer.starts_with(SHARED_PREFIX.as_bytes())
+    }
+
+    /// Lets another member of a shared filter have the message. If none takes it, it goes round
+    /// slowly.
+    pub(super) fn give_back(&self, api: &mut Api) {
+        let delay = [&b""[..], br#" {"delay":2000000000}"#][usize::from(self.deliveries > 10)];
+        if self.is_shared() {
+            api.publish(&MessageCopy::new(
+                self.subject,
+                &[],
+                &[b"-NAK", delay].concat(),
+            ));
+        }
     }
 
     fn origin(&self) -> Origin {
@@ -80,8 +100,9 @@ impl<'a> Receipt<'a> {
 pub(super) struct Delivery<'a> {
     pub(super) receipt: Receipt<'a>,
     pub(super) qos: u8,
-    pub(super) subject: &'a [u8],
-    pub(super) payload: &'a [u8],
+    /// Whether it gets the retain flag.
+    pub(super) is_retained: bool,
+    pub(super) message: Publication<'a>,
 }
 
 /// How far a delivery has come.
@@ -89,7 +110,7 @@ pub(super) struct Delivery<'a> {
 enum Stage {
     /// PUBLISH has been sent with this QoS.
     Sent(u8),
-    /// The marker is on its way through its stream.
+    /// PUBREC has come, and the marker is on its way through its stream.
     Marking,
     /// The consumer has not confirmed the acknowledgement yet.
     Settling,
@@ -106,22 +127,36 @@ struct Open {
     /// Subjects that acknowledge the message and its marker, or empty.
     receipt: Box<[u8]>,
     marker: Box<[u8]>,
+    /// Whether this connection has sent a marker to its stream.
+    is_marked: bool,
 }
 
 /// A [`Delivery`] that cannot be sent yet.
 #[derive(Clone, Debug)]
 struct Waiting {
     qos: u8,
+    is_retained: bool,
     receipt: Box<[u8]>,
-    subject: Box<[u8]>,
-    payload: Box<[u8]>,
+    message: Kept,
 }
 
 impl Waiting {
     fn bytes(&self) -> usize {
         // This includes its origin, and what the allocator needs.
-        192 + self.receipt.len() + self.subject.len() + self.payload.len()
+        224 + self.receipt.len() + self.message.bytes()
     }
+}
+
+/// If a delivery has no room to wait, the later ones are dropped, too, until the consumers repeat
+/// them all in their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Overflow {
+    #[default]
+    None,
+    /// The earlier deliveries are not finished.
+    Draining,
+    /// The consumers are being asked.
+    Repeating,
 }
 
 /// The deliveries that a device has not finished.
@@ -131,9 +166,12 @@ pub(super) struct Outgoing {
     waiting: VecDeque<Waiting>,
     waiting_origins: BTreeSet<Origin>,
     waiting_bytes: usize,
-    /// Whether a delivery had no room to wait. The later ones are then dropped, too, until the
-    /// consumers repeat them all in their order.
-    has_dropped: bool,
+    /// Number of the waiting deliveries that belong to shared filters.
+    shared_waiting: usize,
+    overflow: Overflow,
+    /// Whether the session has a consumer for markers.
+    pub(super) has_markers: bool,
+    acknowledged_at: Time,
     settled: VecDeque<Origin>,
     /// Place in [`FREE_IDS`] of the last one that was used.
     last_free: u16,
@@ -169,30 +207,34 @@ impl Outgoing {
         }
     }
 
-    /// Sends a retained message. Without a free identifier it has QoS 0.
+    /// Sends a retained message. Returns `false` if it must wait for the end of another delivery.
     pub(super) fn send_retained(
         &mut self,
-        around: &mut Surroundings<'_>,
+        (api, around): (&mut Api, &mut Surroundings<'_>),
         qos: u8,
-        subject: &[u8],
-        payload: &[u8],
-    ) {
-        let id = (qos > 0).then(|| self.free_id()).flatten();
+        message: &Publication<'_>,
+    ) -> bool {
+        let id = match qos {
+            0 => Some(0),
+            _ if self.open.len() >= around.terms.receive_max.into() => None,
+            _ => self.free_id(),
+        };
+        let Some(id) = id else { return false };
         let head = Head {
-            qos: id.map_or(0, |_| qos),
-            id: id.unwrap_or(0),
+            qos,
+            id,
             is_retained: true,
             is_repeated: false,
         };
-        if around.out.publish(head, subject, payload) && head.qos > 0 {
-            let open = Open {
-                stage: Stage::Sent(qos),
-                origin: None,
-                receipt: Box::default(),
-                marker: Box::default(),
-            };
-            self.open.insert(head.id, open);
+        if around.publish(head, message) && qos > 0 {
+            let mut open = Open::new(Stage::Sent(qos), None);
+            // No consumer repeats it, so only a marker can free the identifier after a reconnect.
+            if qos == 2 && self.has_markers {
+                open.mark((api, around), id);
+            }
+            self.open.insert(id, open);
         }
+        true
     }
 
     /// Takes a message of a consumer. While `is_paused`, a new one waits.
@@ -202,19 +244,22 @@ impl Outgoing {
         delivery: &Delivery<'_>,
         is_paused: bool,
     ) {
-        if delivery.receipt.deliveries > 1 && self.repeat((api, around), delivery)
-            || self.has_dropped
-            || !is_paused && self.waiting.is_empty() && self.send((api, around), delivery)
-        {
+        let is_next = !is_paused && self.waiting.is_empty() && self.overflow == Overflow::None;
+        if self.repeat((api, around), delivery) || is_next && self.send((api, around), delivery) {
             return;
         }
-        self.has_dropped = self.waiting_bytes > around.pending_bytes_max / 4;
-        if !self.has_dropped && self.waiting_origins.insert(delivery.receipt.origin()) {
+        if self.overflow == Overflow::None && self.waiting_bytes > around.pending_bytes_max / 4 {
+            self.overflow = Overflow::Draining;
+        }
+        if self.overflow != Overflow::None {
+            delivery.receipt.give_back(api);
+        } else if self.waiting_origins.insert(delivery.receipt.origin()) {
+            self.shared_waiting += usize::from(delivery.receipt.is_shared());
             let waiting = Waiting {
                 qos: delivery.qos,
                 receipt: delivery.receipt.subject.into(),
-                subject: delivery.subject.into(),
-                payload: delivery.payload.into(),
+                is_retained: delivery.is_retained,
+                message: Kept::new(&delivery.message),
             };
             self.waiting_bytes += waiting.bytes();
             self.waiting.push_back(waiting);
@@ -227,15 +272,23 @@ impl Outgoing {
         (api, around): (&mut Api, &mut Surroundings<'_>),
         delivery: &Delivery<'_>,
     ) -> bool {
+        // After a power failure, a consumer can have forgotten a delivery that has a marker.
+        if delivery.receipt.deliveries == 1 && delivery.qos == 1 {
+            return false;
+        }
         let origin = delivery.receipt.origin();
         let own = self.open.get_key_value(&own_id(origin));
-        let mut all = own.into_iter().chain(self.open.range(FREE_IDS));
+        let others = self.open.range(FREE_IDS).take_while(|_| delivery.qos == 1);
+        let mut all = own.into_iter().chain(others);
         match all.find(|it| it.1.origin == Some(origin)) {
-            // A device that does not read would otherwise get each message many times.
+            // MQTT 5 repeats nothing on the same connection. [MQTT5-4.4.0-1]
+            Some(_) if around.is_v5() => {}
+            // A device on a slow line would otherwise get each message many times.
             Some((&id, open)) if open.stage == Stage::Sent(delivery.qos) => {
-                if around.pending_bytes <= around.pending_bytes_max / 4 {
-                    let head = head(delivery, id);
-                    around.out.publish(head, delivery.subject, delivery.payload);
+                if around.pending_bytes == 0
+                    && self.acknowledged_at + around.config.ack_wait / 2 <= around.now
+                {
+                    around.publish(head(delivery, id), &delivery.message);
                 }
             }
             Some(_) => {}
@@ -252,23 +305,22 @@ impl Outgoing {
         delivery: &Delivery<'_>,
     ) -> bool {
         let origin = delivery.receipt.origin();
+        let open_max = around.config.max_ack_pending.min(around.terms.receive_max);
         let id = match self.open.contains_key(&own_id(origin)) {
-            _ if self.open.len() >= around.config.max_ack_pending.into() => None,
+            _ if self.open.len() >= open_max.into() => None,
+            // A backlog must not make the device a slow consumer.
+            _ if !self.open.is_empty()
+                && around.pending_bytes + around.out.bytes.len() > around.pending_bytes_max / 4 =>
+            {
+                None
+            }
             false => Some(own_id(origin)),
             true if delivery.qos == 1 => self.free_id(),
             true => None,
         };
         let Some(id) = id else { return false };
-        if around
-            .out
-            .publish(head(delivery, id), delivery.subject, delivery.payload)
-        {
-            let open = Open {
-                stage: Stage::Sent(delivery.qos),
-                origin: Some(origin),
-                receipt: delivery.receipt.subject.into(),
-                marker: Box::default(),
-            };
+        if around.publish(head(delivery, id), &delivery.message) {
+            let open = Open::new(Stage::Sent(delivery.qos), Some(&delivery.receipt));
             self.open.insert(id, open);
         } else {
             delivery.receipt.acknowledge(api);
@@ -284,19 +336,68 @@ impl Outgoing {
             let delivery = Delivery {
                 receipt,
                 qos: first.qos,
-                subject: &first.subject,
-                payload: &first.payload,
+                is_retained: first.is_retained,
+                message: first.message.get(),
             };
             // Its marker can have come in the meantime.
-            let is_known = receipt.deliveries > 1 && self.repeat((api, around), &delivery);
-            if !is_known && !self.send((api, around), &delivery) {
+            if !self.repeat((api, around), &delivery) && !self.send((api, around), &delivery) {
                 self.waiting.push_front(first);
                 return false;
             }
             self.waiting_origins.remove(&receipt.origin());
             self.waiting_bytes -= first.bytes();
+            self.shared_waiting -= usize::from(receipt.is_shared());
         }
-        self.open.is_empty() && mem::take(&mut self.has_dropped)
+        let has_drained = self.overflow == Overflow::Draining && self.open.is_empty();
+        if has_drained {
+            self.overflow = Overflow::Repeating;
+        }
+        has_drained
+    }
+
+    /// Ends the dropping, because the consumers now repeat what was dropped.
+    pub(super) fn take_deliveries(&mut self) {
+        self.overflow = Overflow::None;
+    }
+
+    pub(super) fn has_shared_waiting(&self) -> bool {
+        self.shared_waiting > 0 || self.overflow == Overflow::Draining
+    }
+
+    /// Leaves the waiting deliveries of shared filters to other members, and `with_open` those that
+    /// the device has not acknowledged.
+    pub(super) fn give_back(&mut self, api: &mut Api, with_open: bool) {
+        let open = self.open.values().filter(|_| with_open);
+        open.filter_map(|it| Receipt::parse(&it.receipt))
+            .for_each(|it| it.give_back(api));
+        self.shared_waiting = 0;
+        self.waiting.retain(|waiting| {
+            let Some(receipt) = Receipt::parse(&waiting.receipt).filter(Receipt::is_shared) else {
+                return true;
+            };
+            receipt.give_back(api);
+            self.waiting_origins.remove(&receipt.origin());
+            self.waiting_bytes -= waiting.bytes();
+            false
+        });
+    }
+
+    /// Stores markers for the deliveries with QoS 2 that have none yet.
+    pub(super) fn mark_all(&mut self, (api, around): (&mut Api, &Surroundings<'_>)) {
+        for (id, open) in self.open.iter_mut().filter(|_| self.has_markers) {
+            if open.stage == Stage::Sent(2) {
+                open.mark((api, around), *id);
+            }
+        }
+    }
+
+    /// Goes on with a delivery whose marker is refused.
+    pub(super) fn go_on_unmarked(&mut self, parts: (&mut Api, &mut Surroundings<'_>), id: u16) {
+        match self.open.get_mut(&id) {
+            Some(open) if open.stage == Stage::Marking => open.settle(parts, id),
+            Some(open) => open.is_marked = false,
+            None => {}
+        }
     }
 
     /// Takes PUBACK, PUBREC or PUBCOMP.
@@ -304,32 +405,27 @@ impl Outgoing {
         &mut self,
         (api, around): (&mut Api, &mut Surroundings<'_>),
         (ack, id): (Ack, u16),
-        has_markers: bool,
     ) {
+        self.acknowledged_at = around.now;
         let open = self.open.get_mut(&id);
         match (ack, open.as_ref().map(|it| it.stage), open) {
-            (Ack::Accepted, Some(Stage::Sent(1)), Some(open)) => {
+            (Ack::Accepted, Some(Stage::Sent(_)), Some(open)) => {
                 acknowledge(api, &open.receipt);
+                acknowledge(api, &open.marker);
                 self.open.remove(&id);
             }
             (Ack::Completed, Some(Stage::Released), Some(open)) => {
                 acknowledge(api, &open.marker);
                 self.open.remove(&id);
             }
-            (Ack::Received, Some(Stage::Sent(2)), Some(open)) if has_markers => {
+            (Ack::Received, Some(Stage::Sent(2)), Some(open))
+                if self.has_markers && open.marker.is_empty() =>
+            {
                 open.stage = Stage::Marking;
-                let start = format!(
-                    "NATS/1.0\r\nNmqtt-PubRel:{id}\r\nNmqtt-Domain:{}\r\nNmqtt-Ack:",
-                    api.names.domain
-                );
-                let headers = [start.as_bytes(), &open.receipt, b"\r\n\r\n"].concat();
-                let subject = api.names.markers();
-                api.request(around, Ask::Mark, &[subject.as_bytes()], [&headers, b""]);
+                open.mark((api, around), id);
             }
             (Ack::Received, Some(Stage::Sent(2)), Some(open)) => open.settle((api, around), id),
-            (Ack::Received, None | Some(Stage::Released), _) => {
-                around.out.push(&write::ack(Ack::Released, id));
-            }
+            (Ack::Received, None | Some(Stage::Released), _) => around.release(id),
             _ => {}
         }
     }
@@ -353,12 +449,8 @@ impl Outgoing {
             .and_then(|it| Receipt::parse(it.as_bytes()))
             .filter(|it| it.stream == Stream::Messages.name().as_bytes());
         let origin = receipt.map(|it| it.origin());
-        let open = self.open.entry(id).or_insert_with(|| Open {
-            stage: Stage::Marking,
-            origin,
-            receipt: receipt.map_or_else(Box::default, |it| it.subject.into()),
-            marker: Box::default(),
-        });
+        let open =
+            (self.open.entry(id)).or_insert_with(|| Open::new(Stage::Marking, receipt.as_ref()));
         if open.origin != origin {
             // The identifier now belongs to another message, whose own PUBREL frees it.
             receipt.inspect(|it| it.acknowledge(api));
@@ -369,13 +461,14 @@ impl Outgoing {
             older.acknowledge(api);
         }
         match open.stage {
-            Stage::Settling => {}
+            // PUBREC is still to come.
+            Stage::Sent(_) | Stage::Settling => {}
             Stage::Released => open.release(around, id),
             _ if marker.deliveries > MARKER_DELIVERIES_MAX => {
                 acknowledge(api, &open.receipt);
                 open.release(around, id);
             }
-            Stage::Sent(_) | Stage::Marking => open.settle((api, around), id),
+            Stage::Marking => open.settle((api, around), id),
         }
     }
 
@@ -403,23 +496,54 @@ impl Outgoing {
 }
 
 impl Open {
+    fn new(stage: Stage, receipt: Option<&Receipt<'_>>) -> Self {
+        Open {
+            stage,
+            origin: receipt.map(Receipt::origin),
+            receipt: receipt.map_or_else(Box::default, |it| it.subject.into()),
+            marker: Box::default(),
+            is_marked: false,
+        }
+    }
+
+    /// Stores the marker, unless that has been done.
+    fn mark(&mut self, (api, around): (&mut Api, &Surroundings<'_>), id: u16) {
+        if !mem::replace(&mut self.is_marked, true) && self.marker.is_empty() {
+            let domain = &api.names.domain;
+            let start = format!("Nmqtt-PubRel:{id}\r\nNmqtt-Domain:{domain}\r\nNmqtt-Ack:");
+            let (subject, lines) = (
+                api.names.markers(),
+                [start.as_bytes(), &self.receipt, b"\r\n"],
+            );
+            api.request(
+                around,
+                Ask::Mark(id),
+                &MessageCopy::new(&subject, &lines, b""),
+            );
+        }
+    }
+
     fn settle(&mut self, (api, around): (&mut Api, &mut Surroundings<'_>), id: u16) {
         if self.receipt.is_empty() {
             return self.release(around, id);
         }
         self.stage = Stage::Settling;
-        api.request(around, Ask::Settle(id), &[&self.receipt], [b""; 2]);
+        api.request(
+            around,
+            Ask::Settle(id),
+            &MessageCopy::new(&self.receipt, &[], b""),
+        );
     }
 
     fn release(&mut self, around: &mut Surroundings<'_>, id: u16) {
         self.stage = Stage::Released;
-        around.out.push(&write::ack(Ack::Released, id));
+        around.release(id);
     }
 }
 
 fn acknowledge(api: &mut Api, subject: &[u8]) {
     if !subject.is_empty() {
-        api.publish(&[subject], b"", b"");
+        api.publish(&MessageCopy::new(subject, &[], b""));
     }
 }
 
@@ -431,7 +555,7 @@ fn head(delivery: &Delivery<'_>, id: u16) -> Head {
     Head {
         qos: delivery.qos,
         id,
-        is_retained: false,
+        is_retained: delivery.is_retained,
         is_repeated: delivery.receipt.deliveries > 1,
     }
 }

@@ -8,14 +8,22 @@ use serde::{Deserialize, Serialize};
 use super::config::MqttConfig;
 use super::filter::{Filter, MARKERS_SID};
 use super::names::{Names, RESERVED_PREFIX, Stream, hash, is_token};
+use crate::proto::mqtt::write::REST_BYTES_MAX;
 
 /// Time after which the consumers of a clean session go if its server could not delete them.
 pub(super) const CLEAN_THRESHOLD: Duration = Duration::from_secs(120);
-/// Time for which the consumer of a shared filter keeps messages without any connected member.
-/// Nobody knows which member is the last one, and could delete it.
+/// Time for which the consumer of a shared filter keeps messages without any connected member, if
+/// one is persistent. Nobody knows which member is the last one, and could delete it.
 const SHARED_THRESHOLD: Duration = Duration::from_secs(3600);
+/// Factor by which the consumer of a shared filter has more open deliveries than a session, so that
+/// a few members that hang do not stop the others.
+const SHARED_WINDOWS: u32 = 8;
+/// Start of the name of such a consumer.
+pub(super) const SHARED_PREFIX: &str = "share_";
 /// Most bytes that a record needs for a consumer, besides the subject of its filter.
 const CONSUMER_BYTES: usize = 320;
+/// The same for the options of a filter.
+const EXTRAS_BYTES: usize = 72;
 
 /// The use of a consumer in its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,7 +66,7 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    fn named(name: String) -> Self {
+    pub(super) fn named(name: String) -> Self {
         Consumer {
             deliver_subject: format!("$MQTT.sub.{name}").into(),
             name: name.into(),
@@ -86,17 +94,30 @@ pub(super) struct ConsumerConfig<'a> {
     deliver_policy: &'static str,
     ack_policy: &'static str,
     ack_wait: u64,
-    max_ack_pending: u16,
+    max_ack_pending: u32,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     mem_storage: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     inactive_threshold: Option<u64>,
 }
 
+/// The options of a filter that only MQTT 5 has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Extras {
+    #[serde(rename = "no_local")]
+    pub(super) is_no_local: bool,
+    #[serde(rename = "retain_as_published")]
+    pub(super) keeps_retain_flag: bool,
+    /// Subscription identifier, or 0.
+    pub(super) id: u32,
+}
+
 /// What a session has for a filter.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscription {
     pub(super) qos: u8,
+    pub(super) extras: Extras,
     /// One for each place of the filter, or none with QoS 0.
     pub(super) consumers: Vec<Consumer>,
     /// Whether the messages with QoS 1 and 2 come from the consumers.
@@ -120,6 +141,11 @@ struct Stored<C> {
     /// Queue group, pattern and QoS of the shared filters. nats-server ignores them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     shared: Vec<(String, String, u8)>,
+    /// The options of MQTT 5 by the [key](Filter::key) of their filter. nats-server ignores them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    options: BTreeMap<String, Extras>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    timer: Option<Consumer>,
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -137,9 +163,20 @@ pub(super) struct Record {
     pub(super) is_clean: bool,
     pub(super) filters: BTreeMap<Filter, Subscription>,
     pub(super) markers: Option<Consumer>,
+    pub(super) timer: Option<Consumer>,
+    /// Whether a filter has had any [`Extras`], or No Local. Most sessions need no search for them.
+    pub(super) has_extras: bool,
+    pub(super) has_no_local: bool,
 }
 
 impl Record {
+    pub(super) fn new(is_clean: bool) -> Self {
+        Record {
+            is_clean,
+            ..Record::default()
+        }
+    }
+
     /// Reads a stored record, and returns it with its client id. A filter can lack consumers.
     pub(super) fn parse(json: &[u8]) -> Option<(Record, String)> {
         let mut stored: Stored<Consumer> = serde_json::from_slice(json).ok()?;
@@ -159,6 +196,9 @@ impl Record {
             };
             let subscription = Subscription {
                 qos: qos.min(2),
+                extras: (stored.options.get(&text(filter.key())).copied())
+                    .filter(|it| it.id as usize <= REST_BYTES_MAX)
+                    .unwrap_or_default(),
                 consumers: consumers
                     .into_iter()
                     .take_while(Consumer::is_valid)
@@ -171,6 +211,9 @@ impl Record {
             is_clean: stored.clean,
             filters,
             markers: stored.pubrel.filter(Consumer::is_valid),
+            timer: stored.timer.filter(Consumer::is_valid),
+            has_extras: !stored.options.is_empty(),
+            has_no_local: stored.options.values().any(|it| it.is_no_local),
         };
         Some((record, stored.id))
     }
@@ -183,9 +226,16 @@ impl Record {
             cons: BTreeMap::new(),
             pubrel: self.config(&Owner::Markers, names, config),
             shared: Vec::new(),
+            options: BTreeMap::new(),
+            timer: self.timer.clone(),
         };
         for (filter, subscription) in &self.filters {
             let (pattern, qos) = (text(filter.pattern()), subscription.qos);
+            if subscription.extras != Extras::default() {
+                stored
+                    .options
+                    .insert(text(filter.key()), subscription.extras);
+            }
             if let Some(queue) = filter.queue() {
                 stored.shared.push((text(queue), pattern, qos));
                 continue;
@@ -202,9 +252,10 @@ impl Record {
     }
 
     /// Returns about how many bytes a record needs for a filter.
-    pub(super) fn bytes_for(filter: &Filter, qos: u8) -> usize {
+    pub(super) fn bytes_for(filter: &Filter, qos: u8, extras: Extras) -> usize {
         let consumers = filter.subjects().count() * usize::from(qos > 0);
-        filter.len() + 8 + consumers * (2 * filter.len() + CONSUMER_BYTES)
+        let (len, options) = (filter.key().len(), usize::from(extras != Extras::default()));
+        len + 8 + consumers * (2 * len + CONSUMER_BYTES) + options * (len + EXTRAS_BYTES)
     }
 
     /// Names the consumers that a filter lacks, and returns their owners. `unique` returns a text
@@ -220,7 +271,7 @@ impl Record {
         };
         for (place, _) in filter.subjects().skip(own.consumers.len()) {
             own.consumers.push(Consumer::named(match filter.queue() {
-                Some(_) => format!("share_{}", hash(&text(&filter.stored_sid(place)))),
+                Some(_) => format!("{SHARED_PREFIX}{}", hash(&text(&filter.stored_sid(place)))),
                 None => unique(),
             }));
             added.push(Owner::Filter(filter.clone(), place));
@@ -250,9 +301,26 @@ impl Record {
         }
     }
 
+    /// Iterates over the consumers that end with the session. Shared ones stay for other members.
+    pub(super) fn own_consumers(&self) -> impl Iterator<Item = (Stream, &str)> {
+        let own = self.owners().filter(|it| it.queue().is_none());
+        let named = own.filter_map(|it| Some((it.stream(), &*self.consumer(&it)?.name)));
+        let timer = self.timer.iter().map(|it| (Stream::Sessions, &*it.name));
+        timer.chain(named)
+    }
+
     pub(super) fn has_consumer(&self, name: &[u8]) -> bool {
         let mut all = self.filters.values().flat_map(|it| &it.consumers);
         all.any(|it| it.name.as_bytes() == name)
+    }
+
+    /// Returns the time after which a consumer goes if nobody listens to it.
+    pub(super) fn threshold(&self, owner: &Owner, config: &MqttConfig) -> Option<Duration> {
+        match owner.queue() {
+            _ if self.is_clean => Some(CLEAN_THRESHOLD),
+            Some(_) => config.inactive_threshold.or(Some(SHARED_THRESHOLD)),
+            None => config.inactive_threshold,
+        }
     }
 
     pub(super) fn config(
@@ -262,12 +330,7 @@ impl Record {
         config: &MqttConfig,
     ) -> Option<ConsumerConfig<'_>> {
         let nanos = |time: Duration| time.as_nanos().min(i64::MAX as u128) as u64;
-        let is_brief = self.is_clean && owner.queue().is_none();
-        let threshold = match owner.queue() {
-            Some(_) => config.inactive_threshold.or(Some(SHARED_THRESHOLD)),
-            None if is_brief => Some(CLEAN_THRESHOLD),
-            None => config.inactive_threshold,
-        };
+        let windows = owner.queue().map_or(1, |_| SHARED_WINDOWS);
         Some(ConsumerConfig {
             consumer: self.consumer(owner)?,
             filter_subject: match owner {
@@ -280,9 +343,9 @@ impl Record {
             deliver_policy: "new",
             ack_policy: "explicit",
             ack_wait: nanos(config.ack_wait),
-            max_ack_pending: config.max_ack_pending,
+            max_ack_pending: u32::from(config.max_ack_pending) * windows,
             mem_storage: config.has_consumers_in_memory,
-            inactive_threshold: threshold.map(nanos),
+            inactive_threshold: self.threshold(owner, config).map(nanos),
         })
     }
 }
@@ -307,16 +370,13 @@ mod tests {
         let shared = Filter::new("$share/g/jobs", 100).unwrap();
         record.filters.entry(shared.clone()).or_default().qos = 1;
         assert_eq!(record.complete(&shared, || unreachable!()).len(), 1);
-        let names = Names {
-            hash: hash(&id).into(),
-            client_id: id.into(),
-            domain: "".into(),
-        };
-        let json = record.to_json(&names, &MqttConfig::default());
+        record.filters.get_mut(&shared).unwrap().extras.id = 9;
+        let json = record.to_json(&Names::new(&id, ""), &MqttConfig::default());
         let (again, id) = Record::parse(&json).unwrap();
         assert_eq!(id, "truck");
         assert_eq!(consumer_names(&again), ["$MQTT_PUBREL_a", "a_1", "a_2"]);
         assert!(again.filters.keys().eq(record.filters.keys()));
+        assert!(again.has_extras && again.filters[&shared].extras.id == 9);
     }
 
     #[test]

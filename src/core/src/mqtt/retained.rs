@@ -13,6 +13,7 @@ use super::api::{Answer, Api, code, decode};
 use super::ask::{Ask, Read};
 use super::names::{Stream, hash, header};
 use super::outgoing::{Outgoing, Receipt};
+use super::packets::{Kept, Publication};
 use super::surroundings::{End, Surroundings};
 use crate::subject::has_wildcard;
 use crate::time::Time;
@@ -69,6 +70,8 @@ pub(super) struct Retained {
     gets: usize,
     unscanned: VecDeque<Read>,
     scan: Option<Box<Scan>>,
+    /// Messages with their QoS that wait until the device has finished other deliveries.
+    unsent: VecDeque<(u8, Kept)>,
     /// Number of scans so far.
     scans: u32,
     resume_at: Option<Time>,
@@ -77,7 +80,8 @@ pub(super) struct Retained {
 impl Retained {
     #[inline]
     pub(super) fn is_reading(&self) -> bool {
-        self.gets > 0 || self.scan.is_some() || self.unasked.len() + self.unscanned.len() > 0
+        self.scan.is_some()
+            || self.gets + self.unasked.len() + self.unscanned.len() + self.unsent.len() > 0
     }
 
     #[inline]
@@ -93,10 +97,23 @@ impl Retained {
         self.unasked.push_back(read);
     }
 
-    /// Sends the next requests.
-    pub(super) fn advance(&mut self, api: &mut Api, around: &Surroundings<'_>) {
+    /// Sends the messages that have waited, and then the next requests.
+    pub(super) fn advance(
+        &mut self,
+        (api, outgoing, around): (&mut Api, &mut Outgoing, &mut Surroundings<'_>),
+    ) {
+        while let Some((qos, message)) = self.unsent.front() {
+            // The acknowledgements of a device that waits are not read.
+            let is_sent = outgoing.send_retained((api, around), *qos, &message.get())
+                || self.is_busy() && outgoing.send_retained((api, around), 0, &message.get());
+            if !is_sent {
+                self.resume_at = None;
+                return;
+            }
+            self.unsent.pop_front();
+        }
         if !self.is_reading() {
-            (self.unasked, self.unscanned, self.resume_at) = Default::default();
+            (self.unasked, self.unscanned, self.unsent, self.resume_at) = Default::default();
             return;
         } else if around.pending_bytes + around.out.bytes.len() > PENDING_BYTES_MAX {
             let earlier = self.resume_at.filter(|it| *it > around.now);
@@ -106,17 +123,12 @@ impl Retained {
         self.resume_at = None;
         while let Some(read) = self.unasked.pop_front_if(|_| self.gets < GETS_MAX) {
             let subject = stored_subject(&read);
-            let key = match has_wildcard(subject.as_bytes()) {
-                true => "next_by_subj",
-                false => "last_by_subj",
+            let body = match has_wildcard(subject.as_bytes()) {
+                true => json!({"next_by_subj": subject, "seq": read.walk_from.unwrap_or(0)}),
+                false => json!({"last_by_subj": subject}),
             };
             self.gets += 1;
-            api.get(
-                around,
-                Ask::First(Box::new(read)),
-                Stream::Retained,
-                (key, &subject),
-            );
+            api.get(around, Ask::First(Box::new(read)), Stream::Retained, &body);
         }
         if let Some(read) = self.unscanned.pop_front_if(|_| self.scan.is_none()) {
             self.begin_scan(api, around, read);
@@ -178,19 +190,31 @@ impl Retained {
     /// Takes the answer to [`Ask::First`].
     pub(super) fn take_first(
         &mut self,
-        (outgoing, around): (&mut Outgoing, &mut Surroundings<'_>),
-        read: Read,
+        (api, outgoing, around): (&mut Api, &mut Outgoing, &mut Surroundings<'_>),
+        mut read: Read,
         answer: &Answer<'_>,
     ) -> Result<(), End> {
         self.gets -= 1;
         answer.check(ACT, &[code::NO_MESSAGE])?;
         match &answer.message {
-            Some(_) if has_wildcard(read.filter.subject(read.place)) => {
+            Some(_)
+                if read.walk_from.is_none() && has_wildcard(read.filter.subject(read.place)) =>
+            {
                 self.unscanned.push_back(read);
             }
             Some(found) => {
                 let body = [&found.headers()[..], &found.payload()];
-                send((outgoing, around), &read, found.subject.as_bytes(), body);
+                send(
+                    (api, outgoing, around),
+                    &mut self.unsent,
+                    &read,
+                    found.subject.as_bytes(),
+                    body,
+                );
+                if let Some(from) = &mut read.walk_from {
+                    *from = found.seq + 1;
+                    self.unasked.push_back(read);
+                }
             }
             None => {}
         }
@@ -208,6 +232,16 @@ impl Retained {
         };
         match (scan.stage, &answer.error) {
             (Stage::Creation, None) => scan.left = answer.num_pending,
+            // The limit of consumers may be reached.
+            (Stage::Creation, Some(it)) if it.err_code != 0 => {
+                let walk_from = Some(1);
+                self.unasked.push_back(Read {
+                    walk_from,
+                    ..scan.read.clone()
+                });
+                self.scan = None;
+                return Ok(());
+            }
             (Stage::Pull { .. }, Some(it)) if it.is_status(404) || it.is_status(408) => {
                 scan.left = 0;
             }
@@ -234,7 +268,13 @@ impl Retained {
         let Stage::Pull { number, asked, got } = &mut scan.stage else {
             return;
         };
-        send((outgoing, around), &scan.read, subject, body);
+        send(
+            (api, outgoing, around),
+            &mut self.unsent,
+            &scan.read,
+            subject,
+            body,
+        );
         *got += 1;
         scan.left = scan.left.saturating_sub(1).min(receipt.left);
         if *got == *asked || scan.left == 0 {
@@ -254,7 +294,8 @@ fn stored_subject(read: &Read) -> String {
 
 /// Sends a message of the stream, unless it stands for a removal or is denied.
 fn send(
-    (outgoing, around): (&mut Outgoing, &mut Surroundings<'_>),
+    (api, outgoing, around): (&mut Api, &mut Outgoing, &mut Surroundings<'_>),
+    unsent: &mut VecDeque<(u8, Kept)>,
     read: &Read,
     subject: &[u8],
     [headers, payload]: [&[u8]; 2],
@@ -273,7 +314,17 @@ fn send(
             (message.flags, &old[..])
         }
     };
-    if !payload.is_empty() {
-        outgoing.send_retained(around, read.qos.min(flags >> 1 & 3), subject, payload);
+    let message = Publication {
+        subject,
+        reply: b"",
+        headers,
+        payload,
+        filter_id: read.id,
+    };
+    let qos = read.qos.min(flags >> 1 & 3);
+    if !payload.is_empty()
+        && (!unsent.is_empty() || !outgoing.send_retained((api, around), qos, &message))
+    {
+        unsent.push_back((qos, Kept::new(&message)));
     }
 }

@@ -7,19 +7,24 @@ use serde_json::Value;
 
 use super::api::{Answer, Api, code};
 use super::ask::{Ask, Step};
-use super::changes::{self, Granted};
+use super::changes::{self, Asked};
 use super::claim::Claimant;
-use super::control::{Control, deletions};
-use super::filter::{ANSWERS_SID, Filter, Purpose};
+use super::control::Control;
+use super::filter::{ANSWERS_SID, Purpose};
+use super::headers::{self, FROM, RETAIN};
 use super::incoming::{Incoming, Reply, reply_to};
-use super::message::{DeviceMessage, HEADERS, Will};
+use super::message::{CERTIFICATES, DeviceMessage};
 use super::names::{Names, Stream, hash, header};
 use super::outgoing::{Delivery, Outgoing, Receipt};
-use super::record::CLEAN_THRESHOLD;
+use super::packets::{Packets, Publication};
+use super::record::{CLEAN_THRESHOLD, Extras, Owner};
 use super::retained::Retained;
-use super::surroundings::{End, Packets, Surroundings};
+use super::shared::Membership;
+use super::surroundings::{End, Surroundings};
+use super::timer::Wishes;
+use super::will::Will;
 use crate::proto::mqtt::write::{self, Head};
-use crate::proto::mqtt::{Ack, ConnectCode};
+use crate::proto::mqtt::{self, Ack, Property, Reason, Version};
 use crate::time::Time;
 
 /// Time between two checks that the consumers still exist. One can be deleted while its device is
@@ -30,12 +35,18 @@ const WATCH_INTERVAL: Duration = CLEAN_THRESHOLD;
 #[derive(Debug)]
 pub(crate) struct Start<'a> {
     pub(crate) client_id: &'a str,
-    pub(crate) is_clean: bool,
+    /// Whether an older session is discarded.
+    pub(crate) is_fresh: bool,
+    /// Seconds for which the session outlasts the connection.
+    pub(crate) expiry_s: u32,
     pub(crate) will: Option<Will>,
+    /// The properties of CONNACK that do not depend on the streams.
+    pub(crate) offer: Vec<u8>,
     pub(crate) account: &'a str,
     pub(crate) server_id: &'a str,
     pub(crate) cid: u64,
     pub(crate) has_leaves: bool,
+    pub(crate) has_routes: bool,
     /// Whether an earlier session has found all streams of the account.
     pub(crate) knows_streams: bool,
 }
@@ -53,10 +64,11 @@ pub(crate) struct Arrival<'a> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// CONNECT has no answer yet.
-    Starting,
+    /// CONNECT has no answer yet, which gets these properties.
+    Starting(Vec<u8>),
     Connected,
-    /// The connection ends after the commands.
+    /// The connection ends after the commands, and when the device's messages are stored. A message
+    /// with QoS 2 would otherwise be half released.
     Ending(End),
 }
 
@@ -70,10 +82,11 @@ pub(crate) struct Session {
     incoming: Incoming,
     outgoing: Outgoing,
     retained: Retained,
+    membership: Membership,
     will: Option<Box<Will>>,
     /// The filters of the SUBSCRIBE that has no answer yet.
-    granted: Granted,
-    /// Why a filter was refused, until the engine has logged that.
+    granted: Vec<Asked>,
+    /// Why a filter or a message was refused, until the engine has logged that.
     warning: Option<Box<End>>,
     /// Direct messages that wait for CONNACK, or for retained messages that are older.
     paused: Option<Box<Packets>>,
@@ -89,37 +102,50 @@ impl Session {
             .default_domains
             .get(start.account)
             .unwrap_or(&config.domain);
-        let names = Names {
-            client_id: start.client_id.into(),
-            hash: hash(start.client_id).into(),
-            domain: if named.is_empty() {
-                &config.own_domain
-            } else {
-                named
-            }[..]
-                .into(),
+        let domain = if named.is_empty() {
+            &config.own_domain
+        } else {
+            named
         };
+        let names = Names::new(start.client_id, domain);
         let claimant = Claimant {
             server: hash(start.server_id).into(),
             order: (around.now.0, start.cid),
         };
         let inbox = format!("$MQTT.JSA.{}.{}.", claimant.server, start.cid);
         let pattern = format!("{inbox}*");
-        let mut api = Api::new(names, !named.is_empty(), start.has_leaves, inbox);
+        let mut api = Api::new(
+            names,
+            !named.is_empty(),
+            [start.has_leaves, start.has_routes],
+            inbox,
+        );
         api.subscribe(pattern.as_bytes(), None, ANSWERS_SID);
+        // Only the streams of this domain can learn that the device may publish its will.
+        let is_local = config.has_streams && *api.names.domain == config.own_domain;
+        let mut will = start.will.map(Box::new);
+        let wishes = Wishes {
+            expiry_s: start.expiry_s,
+            will: will.take_if(|it| is_local && it.delay_s().min(start.expiry_s) > 0),
+        };
         let has_id = !start.client_id.is_empty();
         if has_id {
             claimant.claim(&mut api);
         }
+        let mut control = Control::new(start.is_fresh, wishes, has_id, start.knows_streams);
+        if !config.has_streams && !start.has_leaves && !start.has_routes {
+            control.go_without_streams();
+        }
         Session {
-            phase: Phase::Starting,
+            phase: Phase::Starting(start.offer),
             api,
             claimant,
-            control: Control::new(start.is_clean, has_id, start.knows_streams),
+            control,
             incoming: Incoming::default(),
             outgoing: Outgoing::new(around.now.0 as u16),
             retained: Retained::default(),
-            will: start.will.map(Box::new),
+            membership: Membership::default(),
+            will,
             granted: Vec::new(),
             warning: None,
             paused: None,
@@ -145,6 +171,7 @@ impl Session {
             || self.control.is_busy()
             || self.incoming.is_busy()
             || self.retained.is_busy()
+            || self.api.is_busy()
     }
 
     /// Returns whether the engine must run commands, take news or end the connection.
@@ -153,16 +180,21 @@ impl Session {
         self.api.has_commands()
             || self.warning.is_some()
             || match self.phase {
-                Phase::Starting => false,
+                Phase::Starting(_) => false,
                 Phase::Connected => self.has_searched,
-                Phase::Ending(_) => true,
+                Phase::Ending(_) => self.incoming.is_idle(),
             }
     }
 
+    fn is_ending(&self) -> bool {
+        matches!(self.phase, Phase::Ending(_))
+    }
+
+    /// Returns why the connection must end now, if it must.
     #[inline]
     pub(crate) fn end(&self) -> Option<&End> {
         match &self.phase {
-            Phase::Ending(end) => Some(end),
+            Phase::Ending(end) if self.incoming.is_idle() => Some(end),
             _ => None,
         }
     }
@@ -171,9 +203,22 @@ impl Session {
         self.warning.take()
     }
 
-    /// Takes the will of a device that has got its CONNACK.
+    /// Returns whether CONNECT has no answer yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        matches!(self.phase, Phase::Starting(_))
+    }
+
+    /// Takes the will of a device that has got its CONNACK, unless the timer has it.
     pub(crate) fn take_will(&mut self) -> Option<Box<Will>> {
-        self.will.take().filter(|_| self.phase != Phase::Starting)
+        self.will.take().filter(|_| !self.is_starting())
+    }
+
+    /// Appends the header line by which the filters with No Local know the device's own messages.
+    #[inline]
+    pub(crate) fn push_own_line(&self, out: &mut Vec<u8>) {
+        if self.control.record.has_no_local {
+            headers::push_line(out, FROM, |it| it.extend(self.api.names.hash.bytes()));
+        }
     }
 
     /// Copies the next command to `out`, which is left empty if there is none.
@@ -190,53 +235,77 @@ impl Session {
     pub(crate) fn deadline(&self) -> Time {
         match self.end() {
             Some(_) => Time::NEVER,
-            None => self
-                .next_watch
-                .min(self.api.deadline())
-                .min(self.retained.deadline()),
+            None if self.is_ending() => self.api.deadline(),
+            None => (self.next_watch.min(self.api.deadline()))
+                .min(self.retained.deadline())
+                .min(self.membership.deadline()),
         }
     }
 
-    /// Ends the session. What goes with a clean one is deleted without a wait for the answers.
-    pub(crate) fn finish(&mut self, around: &mut Surroundings<'_>, end: End) {
-        let code = match end {
-            End::RefusedId(_) => ConnectCode::RefusedId,
-            _ => ConnectCode::Unavailable,
-        };
-        match self.phase {
-            Phase::Ending(_) => return,
-            Phase::Starting => {
-                around.out.push(&write::connack(code, false));
-                self.will = None;
-            }
-            // The will would follow the first messages of the new connection.
-            Phase::Connected if matches!(end, End::Disconnected | End::Replaced) => {
-                self.will = None
-            }
-            Phase::Connected => {}
+    /// Takes a DISCONNECT. Returns `false` if it asks for an expiry that CONNECT has ruled out.
+    /// [MQTT5-3.14.2-2]
+    pub(crate) fn disconnect(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        keeps_will: bool,
+        expiry_s: Option<u32>,
+    ) -> bool {
+        let wishes = &mut self.control.wishes;
+        let (old, new) = (wishes.expiry_s, expiry_s.unwrap_or(wishes.expiry_s));
+        if old == 0 && new > 0 {
+            return false;
         }
-        self.clean_up(around);
+        wishes.expiry_s = new;
+        if wishes.will.take_if(|_| !keeps_will).is_some() || old != new {
+            (self.control).set_timer((&mut self.api, around), Ask::Nothing, "update");
+        }
+        self.will.take_if(|_| !keeps_will);
+        self.finish(around, End::Disconnected);
+        true
+    }
+
+    /// Appends the packet that tells the device why its connection ends, if there is one.
+    pub(crate) fn say_farewell(&self, out: &mut Vec<u8>, version: Version, reason: Reason) {
+        match self.phase {
+            Phase::Starting(_) => write::refusal(out, version, reason),
+            Phase::Connected if version == Version::V5 && reason != Reason::Success => {
+                out.extend(write::disconnect(reason));
+            }
+            _ => {}
+        }
+    }
+
+    /// Ends the session. What goes with it is deleted without a wait for the answers.
+    pub(crate) fn finish(&mut self, around: &mut Surroundings<'_>, end: End) {
+        if self.is_ending() {
+            return;
+        }
+        self.say_farewell(&mut around.out.bytes, around.terms.version, end.reason());
+        // Before MQTT 5, a takeover discards the will as in nats-server.
+        let is_delayed = |it: &Will| it.delay_s().min(self.control.wishes.expiry_s) > 0;
+        let is_replaced = |it: &Will| end == End::Replaced && (!around.is_v5() || is_delayed(it));
+        if self.is_starting() || self.will.as_deref().is_some_and(is_replaced) {
+            self.will = None;
+        }
+        self.retained.end_scan(&mut self.api, around);
+        if !self.incoming.is_idle() {
+            // The next connection must not find these subscriptions.
+            (self.control.record.owners()).for_each(|it| self.api.unsubscribe(&it.sid()));
+        }
+        self.outgoing.give_back(&mut self.api, true);
+        if self.control.record.is_clean {
+            for (stream, name) in self.control.record.own_consumers() {
+                let request = ("DELETE", stream, name);
+                (self.api).call_consumer(around, Ask::Nothing, request, &Value::Null);
+            }
+        }
+        self.incoming.stop_replies();
         self.phase = Phase::Ending(end);
     }
 
-    /// Deletes the consumers that end with the connection.
-    pub(crate) fn clean_up(&mut self, around: &Surroundings<'_>) {
-        self.retained.end_scan(&mut self.api, around);
-        if self.control.record.is_clean {
-            for step in deletions(&self.control.record) {
-                if let Step::Delete(stream, name) = step {
-                    let request = ("DELETE", stream, &*name);
-                    self.api
-                        .call_consumer(around, Ask::Nothing, request, &Value::Null);
-                }
-            }
-            self.control.record.filters.clear();
-        }
-    }
-
-    /// Does all that no longer needs to wait. It must follow each other call that changes something.
+    /// Does all that no longer needs to wait. It must follow each call that changes something.
     pub(crate) fn advance(&mut self, around: &mut Surroundings<'_>) {
-        while self.end().is_none()
+        while !self.is_ending()
             && let Some(step) = self
                 .control
                 .advance(&mut self.api, around, self.incoming.is_idle())
@@ -246,7 +315,8 @@ impl Session {
         if self.phase != Phase::Connected {
             return;
         }
-        self.retained.advance(&mut self.api, around);
+        self.outgoing.has_markers = self.control.record.markers.is_some();
+        (self.retained).advance((&mut self.api, &mut self.outgoing, around));
         if self.is_paused() {
             return;
         }
@@ -259,25 +329,18 @@ impl Session {
                 .record
                 .owners()
                 .filter(|it| it.queue().is_none());
-            let steps = Vec::from_iter(own.map(Step::Repeat));
-            self.control.plan(steps);
+            let owners = Vec::from_iter(own);
+            self.control.listen_anew(&mut self.api, owners);
             self.advance(around);
         }
+        self.membership
+            .follow(around.now, self.outgoing.has_shared_waiting());
     }
 
     fn make_step(&mut self, around: &mut Surroundings<'_>, step: &Step) {
         match *step {
-            Step::Accept(is_present) => {
-                let has_stored_will = self.will.iter().any(|it| it.qos > 0 || it.is_retained);
-                if !self.has_streams() && (has_stored_will || !self.control.record.is_clean) {
-                    return self.finish(around, End::NotStored);
-                }
-                around
-                    .out
-                    .push(&write::connack(ConnectCode::Accepted, is_present));
-                self.phase = Phase::Connected;
-                self.next_watch = around.now + WATCH_INTERVAL;
-            }
+            Step::Accept(is_present) => self.accept(around, is_present),
+            Step::TakeDeliveries => self.outgoing.take_deliveries(),
             Step::Undo => {
                 let reason = changes::undo(&mut self.control, &mut self.api, &mut self.granted);
                 self.warning = reason.map(Box::new);
@@ -286,9 +349,40 @@ impl Session {
                 let parts = (&mut self.control, &mut self.retained);
                 changes::confirm(parts, around, id, mem::take(&mut self.granted));
             }
-            Step::Unsubscribed(id) => around.out.push(&write::unsuback(id)),
+            Step::Unsubscribed(id, ref reasons) => {
+                write::unsuback(&mut around.out.bytes, around.terms.version, id, reasons);
+            }
             _ => {}
         }
+    }
+
+    /// Sends CONNACK, which tells a device of MQTT 5 what the server lacks.
+    fn accept(&mut self, around: &mut Surroundings<'_>, is_present: bool) {
+        let Phase::Starting(offer) = &mut self.phase else {
+            return;
+        };
+        let mut lack = |it: Property, value| it.push(offer, mqtt::Value::Number(value));
+        if !self.control.has_streams() {
+            let wishes = &mut self.control.wishes;
+            self.will = self.will.take().or(wishes.will.take());
+            let of_will = self
+                .will
+                .as_ref()
+                .and_then(|it| it.refusal_without_streams());
+            let is_kept = wishes.expiry_s > 0 && !around.is_v5();
+            if let Some(reason) = of_will.or(is_kept.then_some(Reason::Unavailable)) {
+                return self.finish(around, End::without_streams(reason));
+            }
+            lack(Property::MaximumQos, 0);
+            lack(Property::RetainAvailable, 0);
+            lack(Property::SessionExpiry, 0);
+        } else if around.config.rejects_qos2 {
+            lack(Property::MaximumQos, 1);
+        }
+        let answer = (Reason::Success, is_present);
+        write::connack(&mut around.out.bytes, around.terms.version, answer, offer);
+        self.phase = Phase::Connected;
+        self.next_watch = around.now + WATCH_INTERVAL;
     }
 
     /// Returns whether new messages must wait, because older ones or an answer come first.
@@ -310,20 +404,25 @@ impl Session {
             let is_clean = self.control.record.is_clean;
             self.incoming
                 .publish((&mut self.api, around), message, id, is_clean);
-        } else if message.needs_streams() {
-            self.finish(around, End::NotStored);
+        } else if let Some(reason) = message.refusal_without_streams() {
+            self.finish(around, End::without_streams(reason));
         } else {
             message.for_each_copy(|it| {
                 if !it.is_stored() {
-                    self.api.publish(&it.subject, it.headers, it.payload);
+                    self.api.publish(&it);
                 }
             });
         }
     }
 
     /// Answers a PUBLISH that is dropped. MQTT 3.1.1 has no refusal. [MQTT-3.3.5-2]
-    pub(crate) fn skip(&mut self, around: &mut Surroundings<'_>, qos: u8, id: u16) {
-        self.incoming.reply(around, reply_to(qos, id), 0);
+    pub(crate) fn skip(&mut self, around: &mut Surroundings<'_>, qos: u8, id: u16, reason: Reason) {
+        let reason = if around.is_v5() {
+            reason
+        } else {
+            Reason::Success
+        };
+        self.incoming.reply(around, reply_to(qos, id, reason), 0);
     }
 
     /// Answers PINGREQ after the earlier messages are stored.
@@ -332,22 +431,17 @@ impl Session {
     }
 
     pub(crate) fn acknowledge(&mut self, around: &mut Surroundings<'_>, ack: Ack, id: u16) {
-        let (parts, record) = ((&mut self.api, around), &self.control.record);
-        match ack {
-            Ack::Released => self.incoming.release(parts, id, record.is_clean),
-            _ => self
-                .outgoing
-                .acknowledge(parts, (ack, id), record.markers.is_some()),
+        let record = &self.control.record;
+        if ack == Ack::Released {
+            return (self.incoming).release((&mut self.api, around), id, record.is_clean);
         }
+        self.membership.note_progress(&mut self.api, record);
+        self.outgoing
+            .acknowledge((&mut self.api, around), (ack, id));
     }
 
-    /// Takes a SUBSCRIBE. `None` is a filter that the engine has refused.
-    pub(crate) fn subscribe(
-        &mut self,
-        around: &Surroundings<'_>,
-        id: u16,
-        filters: Vec<Option<(Filter, u8)>>,
-    ) {
+    /// Takes a SUBSCRIBE.
+    pub(crate) fn subscribe(&mut self, around: &Surroundings<'_>, id: u16, filters: Vec<Asked>) {
         self.granted = filters;
         changes::subscribe(
             &mut self.control,
@@ -357,27 +451,50 @@ impl Session {
         );
     }
 
-    pub(crate) fn unsubscribe(&mut self, id: u16, filters: Vec<Option<(Filter, u8)>>) {
+    pub(crate) fn unsubscribe(&mut self, around: &Surroundings<'_>, id: u16, filters: Vec<Asked>) {
+        // The consumers that go could no longer repeat these deliveries. [MQTT-3.10.4-3]
+        self.outgoing.mark_all((&mut self.api, around));
         changes::unsubscribe(&mut self.control, &mut self.api, id, filters);
     }
 
-    /// Returns whether a direct subscription leaves a message with these `headers` to its
-    /// consumer. What a stream republishes has further headers, and is not stored for devices.
+    /// Returns the flags and the subscription identifier with which a direct subscription delivers
+    /// a message, unless it leaves that out or to its consumer. Only a message that has been
+    /// published in this account `may_be_stored`.
     #[inline]
-    pub(crate) fn is_stored(&self, sid: &[u8], headers: &[u8]) -> bool {
-        let Purpose::Direct(filter) = Purpose::of(sid) else {
-            return false;
-        };
-        !headers.is_empty()
-            && headers != HEADERS[0]
+    pub(crate) fn direct_head(
+        &self,
+        sid: &[u8],
+        message: &Publication<'_>,
+        may_be_stored: bool,
+    ) -> Option<(Head, u32)> {
+        let (record, headers) = (&self.control.record, message.headers);
+        // What a stream republishes has further headers, and is not stored for devices.
+        let is_stored = may_be_stored
+            && !headers::is_plain_with_qos_0(headers)
             && matches!(header(headers, "Nmqtt-Pub"), Some([b'1' | b'2', ..]))
-            && header(headers, "Nats-Stream").is_none()
-            && self
-                .control
-                .record
-                .filters
-                .get(filter)
-                .is_none_or(|it| it.is_stored)
+            && header(headers, "Nats-Stream").is_none();
+        let own = match Purpose::of(sid) {
+            Purpose::Direct(filter) if is_stored || record.has_extras => record.filters.get(filter),
+            _ => None,
+        };
+        let extras = own.map(|it| it.extras).unwrap_or_default();
+        if is_stored && own.is_none_or(|it| it.is_stored) {
+            return None;
+        }
+        let head = Head {
+            is_retained: self.retain_flag(extras, headers)?
+                || message.subject.starts_with(CERTIFICATES),
+            ..Head::default()
+        };
+        Some((head, extras.id))
+    }
+
+    /// Returns the retain flag of a new message for a filter, or `None` if No Local leaves it out.
+    #[inline]
+    fn retain_flag(&self, extras: Extras, headers: &[u8]) -> Option<bool> {
+        let is_own =
+            extras.is_no_local && header(headers, FROM) == Some(self.api.names.hash.as_bytes());
+        (!is_own).then(|| extras.keeps_retain_flag && header(headers, RETAIN).is_some())
     }
 
     /// Keeps a direct message while the session [is paused](Self::is_paused).
@@ -385,11 +502,11 @@ impl Session {
         &mut self,
         around: &mut Surroundings<'_>,
         head: Head,
-        [subject, payload]: [&[u8]; 2],
+        message: &Publication<'_>,
     ) {
-        if self.end().is_none() {
+        if !self.is_ending() {
             let paused = self.paused.get_or_insert_default();
-            paused.publish(head, subject, payload);
+            paused.publish((&around.terms, around.now), head, message);
             if paused.bytes.len() > around.pending_bytes_max {
                 self.paused = None;
                 self.finish(around, End::Slow);
@@ -404,7 +521,14 @@ impl Session {
             .and_then(|it| Some((Receipt::parse(it.0)?, it.1)));
         let (api, [headers, payload]) = (&mut self.api, arrival.body);
         match (Purpose::of(arrival.sid), stored) {
-            _ if matches!(self.phase, Phase::Ending(_)) => {}
+            (Purpose::Answers, None) => {
+                if let Some((ask, answer)) = api.answer(around.now, arrival.subject, arrival.body) {
+                    self.take_answer(around, ask, &answer);
+                }
+            }
+            (_, Some((receipt, _))) if matches!(self.phase, Phase::Ending(_)) => {
+                receipt.give_back(api)
+            }
             (Purpose::Stored(filter), Some((receipt, subject))) => {
                 self.deliver(around, filter, (receipt, subject), arrival.body);
             }
@@ -415,11 +539,6 @@ impl Session {
                 let parts = (api, &mut self.outgoing, around);
                 self.retained
                     .take_message(parts, &receipt, subject, arrival.body);
-            }
-            (Purpose::Answers, None) => {
-                if let Some((ask, answer)) = api.answer(around.now, arrival.subject, arrival.body) {
-                    self.take_answer(around, ask, &answer);
-                }
             }
             (Purpose::Claims, _)
                 if self
@@ -456,15 +575,26 @@ impl Session {
             return;
         };
         let subject = subject.strip_prefix(Stream::Messages.prefix().as_bytes());
-        let Some(subject) = subject.filter(|it| around.may_receive(filter, it)) else {
+        if filter.queue().is_some() && subject.is_some_and(|it| !around.may_subscribe(filter, it)) {
+            return receipt.give_back(&mut self.api);
+        }
+        let subject = subject.filter(|it| around.may_receive(filter, it));
+        let Some((subject, is_retained)) = subject.zip(self.retain_flag(own.extras, headers))
+        else {
             return receipt.acknowledge(&mut self.api);
         };
         let is_exact = own.qos == 2 && matches!(header(headers, "Nmqtt-Pub"), Some([b'2', ..]));
         let delivery = Delivery {
             receipt,
             qos: 1 + u8::from(is_exact),
-            subject,
-            payload,
+            is_retained,
+            message: Publication {
+                subject,
+                reply: b"",
+                headers,
+                payload,
+                filter_id: own.extras.id,
+            },
         };
         let is_paused = self.is_paused();
         self.outgoing
@@ -475,18 +605,36 @@ impl Session {
         // Only a device that publishes needs its buffers again soon.
         let (api, is_rare) = (&mut self.api, !matches!(ask, Ask::Store(..)));
         let result = match ask {
+            Ask::Step(_)
+            | Ask::First(_)
+            | Ask::Scan
+            | Ask::Pull
+            | Ask::Settle(_)
+            | Ask::Mark(_)
+                if matches!(self.phase, Phase::Ending(_)) =>
+            {
+                Ok(())
+            }
             Ask::Step(step) => self.control.answer((api, around), *step, answer),
             Ask::Store(number, _)
             | Ask::Remove(number)
-            | Ask::LoadHeld(number)
-            | Ask::DeleteHeld(number) => self.incoming.answer((api, around), number, &ask, answer),
-            Ask::Mark => answer.check("store the state of a delivery", &[]),
+            | Ask::LoadHeld(number, _)
+            | Ask::DeleteHeld(number) => {
+                let result = self.incoming.answer((api, around), number, &ask, answer);
+                result.map(|refusal| self.warning = refusal.map(Box::new).or(self.warning.take()))
+            }
+            // Only finished deliveries make room in a full account.
+            Ask::Mark(id) if answer.has_code(code::FULL) => {
+                self.outgoing.go_on_unmarked((api, around), id);
+                Ok(())
+            }
+            Ask::Mark(_) => answer.check("store the state of a delivery", &[]),
             Ask::Settle(id) => self
                 .outgoing
                 .settled(around, (id, answer), &self.control.record),
             Ask::First(read) => {
                 self.retained
-                    .take_first((&mut self.outgoing, around), *read, answer)
+                    .take_first((api, &mut self.outgoing, around), *read, answer)
             }
             Ask::Scan | Ask::Pull => self.retained.take_status((api, around), answer),
             Ask::Watch if answer.has_code(&[code::NO_CONSUMER, code::NO_STREAM]) => {
@@ -495,6 +643,7 @@ impl Session {
             Ask::Watch | Ask::Nothing => Ok(()),
         };
         if let Err(end) = result {
+            self.incoming.give_up();
             self.finish(around, end);
         } else if is_rare {
             self.api.trim();
@@ -508,18 +657,27 @@ impl Session {
         {
             self.take_answer(around, ask, &answer);
         }
+        self.api.retry(around.now);
+        if self.is_ending() {
+            return;
+        }
+        (self.membership).check_time(
+            &mut self.api,
+            around.now,
+            &self.control.record,
+            &mut self.outgoing,
+        );
         if self.next_watch <= around.now {
             self.next_watch = around.now + WATCH_INTERVAL;
             self.incoming.trim();
             self.outgoing.trim();
             self.api.trim();
             let record = &self.control.record;
-            if let Some(owner) = record.owners().next().filter(|_| !self.control.is_busy())
-                && let Some(consumer) = record.consumer(&owner)
-            {
-                let request = ("INFO", owner.stream(), &*consumer.name);
-                self.api
-                    .call_consumer(around, Ask::Watch, request, &Value::Null);
+            let timer = record.timer.iter().map(|it| (Stream::Sessions, &*it.name));
+            let named = |it| Some((Owner::stream(&it), &*record.consumer(&it)?.name));
+            let first = record.owners().next().and_then(named);
+            for (stream, name) in timer.chain(first).filter(|_| !self.control.is_busy()) {
+                (self.api).call_consumer(around, Ask::Watch, ("INFO", stream, name), &Value::Null);
             }
         }
     }

@@ -26,6 +26,7 @@ mod pulls;
 mod push;
 mod storing;
 mod table;
+mod timer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -42,6 +43,7 @@ use self::pulls::Pulls;
 use self::push::Push;
 use self::storing::Storing;
 pub(crate) use self::table::{Consumers, Need};
+pub(crate) use self::timer::Duty;
 use crate::api::{
     Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, DeliverPolicy, Delivery,
     PullRequest, Retention, StreamConfig, status, subjects,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::board::{Board, Row};
 use super::deliver::{Scratch, Wait};
-use super::{Consumer, ConsumerId, Context, Mode};
+use super::{Consumer, ConsumerId, Context, Duty, Mode};
 use crate::api::{
     ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, StreamConfig, covers, status,
 };
@@ -25,6 +25,8 @@ const SOURCES_RETURN_WITHIN: Nanos = 10 * SECOND;
 pub(crate) enum Need {
     /// It has been inactive for too long.
     Deletion(ConsumerId),
+    /// It is the timer of an MQTT session.
+    Timer(ConsumerId, Duty),
     /// See [`Consumer::send_dead_letters`].
     DeadLetters(ConsumerId),
 }
@@ -804,13 +806,16 @@ impl Consumers {
             self.state_bytes -= std::mem::replace(&mut slot.state_bytes, consumer.state_bytes());
             self.state_bytes += slot.state_bytes;
             slot.row.update(consumer);
-            let inactive_at = if is_blocked {
-                NEVER
-            } else {
-                consumer.inactive_at()
+            let (need, inactive_at) = match consumer.timer(&context.stream().name) {
+                _ if is_blocked => (Need::Deletion(id), NEVER),
+                None => (Need::Deletion(id), consumer.inactive_at()),
+                Some(timer) => {
+                    let (duty, time) = consumer.next_duty(timer, context);
+                    (Need::Timer(id, duty), time)
+                }
             };
             if inactive_at <= context.now() {
-                return Ok(Some(Need::Deletion(id)));
+                return Ok(Some(need));
             }
             let letters_at = consumer.dead_letters_at();
             if letters_at <= context.now() {

@@ -427,6 +427,7 @@ impl ConsumerCalls<'_> {
 
     /// Deletes a consumer that exists, with the messages that only it has needed.
     pub(super) async fn delete(&mut self, id: ConsumerId) -> Result<(), Fault> {
+        self.publish_will(id);
         let consumer = self.remove(id);
         if consumer.has_dead_messages() {
             let name = Printable(consumer.config().name.as_bytes());
@@ -892,6 +893,7 @@ impl ConsumerCalls<'_> {
             match need {
                 None => return Ok(()),
                 Some(Need::Deletion(id)) => Box::pin(self.delete(id)).await?,
+                Some(Need::Timer(id, duty)) => Box::pin(self.run_timer(id, duty)).await?,
                 Some(Need::DeadLetters(id)) => Box::pin(self.send_dead_letters(id)).await?,
             }
         }

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::devices::code_for;
 use super::waits::Waits;
 use super::{Connection, ConnectionState, Connections};
 use crate::client::CloseReason;
@@ -61,6 +62,11 @@ impl Connections {
         how: Farewell,
     ) {
         if self[key].is_open() {
+            if self[key].is_device()
+                && let Some(code) = code_for(reason)
+            {
+                self.say_farewell(cx, key, code);
+            }
             self.mark_ended(cx, key, reason, how);
             cx.quota.charge(END_WORK);
             let cause = Some((reason, self[key].outbox.pending_bytes()));
@@ -144,10 +150,7 @@ impl Connections {
         text: &str,
         reason: CloseReason,
     ) {
-        match self[key].is_device() {
-            true => self.refuse_connect(cx, key, reason),
-            false => self.send_error(cx, key, text),
-        }
+        self.send_error(cx, key, text);
         self.end(cx, key, reason, Farewell::Linger);
     }
 

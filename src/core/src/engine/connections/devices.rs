@@ -4,22 +4,22 @@
 use std::mem;
 
 use super::connection::FinalRead;
-use super::{Connection, Connections, Farewell, Wait};
+use super::{Connection, Connections, Wait};
 use crate::client::CloseReason;
 use crate::client::device::{Activity, Device};
-use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::schedule::Class;
 use crate::interest::ConnKey;
-use crate::mqtt::{Packets, RESERVED_PREFIX, Session, Surroundings};
+use crate::mqtt::{End, Packets, RESERVED_PREFIX, Session, Surroundings, Terms};
 use crate::permissions::Permissions;
 use crate::port::PortKind;
-use crate::proto::mqtt::{ConnectCode, write};
+use crate::proto::mqtt::{Reason, write};
 
-/// Returns the surroundings for a connection with these `permissions` and `pending_bytes`.
+/// Returns the surroundings for a connection with these `terms`, `permissions` and `pending_bytes`.
 #[inline]
 pub(crate) fn surroundings<'a>(
     cx: &'a Context,
+    terms: Terms,
     permissions: Option<&'a Permissions>,
     pending_bytes: usize,
     out: &'a mut Packets,
@@ -28,12 +28,27 @@ pub(crate) fn surroundings<'a>(
     Surroundings {
         now: cx.now,
         config: &cx.config.mqtt,
+        terms,
         permissions,
         pending_bytes,
         pending_bytes_max: limits.pending_bytes_max,
         payload_bytes_max: usize::try_from(limits.payload_bytes_max).unwrap_or(i32::MAX as usize),
         out,
     }
+}
+
+/// Returns the code for a device whose connection the server closes, if it is told one.
+pub(super) fn code_for(reason: CloseReason) -> Option<Reason> {
+    Some(match reason {
+        CloseReason::AuthenticationFailure | CloseReason::Revoked => Reason::NotAuthorized,
+        CloseReason::AuthenticationExpired => Reason::MaximumConnectTime,
+        CloseReason::MaxConnectionsExceeded
+        | CloseReason::MaxAccountConnectionsExceeded
+        | CloseReason::MaxSubscriptionsExceeded => Reason::QuotaExceeded,
+        CloseReason::ServerShutdown => Reason::ShuttingDown,
+        CloseReason::Kicked => Reason::AdministrativeAction,
+        _ => return None,
+    })
 }
 
 impl Connection {
@@ -85,9 +100,10 @@ impl Connection {
         change: impl FnOnce(&mut Session, &mut Surroundings<'_>),
     ) {
         let device = self.client.texts.as_mut().and_then(|it| it.device.as_mut());
-        if let Some(session) = device.and_then(|it| it.session()) {
+        if let Some((terms, Some(session))) = device.map(|it| (it.terms, it.session())) {
             let permissions = self.rights.as_ref().map(|it| &**it.permissions());
-            let around = &mut surroundings(cx, permissions, self.outbox.pending_bytes(), out);
+            let around =
+                &mut surroundings(cx, terms, permissions, self.outbox.pending_bytes(), out);
             change(session, around);
             session.advance(around);
         }
@@ -132,18 +148,23 @@ impl Connections {
         self.schedule_timer(key, deadline);
     }
 
-    /// Answers the CONNECT of a device that ends for `reason`, if its login has not ended. MQTT
-    /// 3.1.1 has no other error.
-    pub(super) fn refuse_connect(&mut self, cx: &mut Context, key: ConnKey, reason: CloseReason) {
-        let code = match reason {
-            _ if self[key].device().session().is_some() => return,
-            CloseReason::AuthenticationTimeout => return,
-            CloseReason::MaxConnectionsExceeded | CloseReason::MaxAccountConnectionsExceeded => {
-                ConnectCode::Unavailable
-            }
-            _ => ConnectCode::NotAuthorized,
-        };
-        self.send_bytes(cx, key, &write::connack(code, false));
+    /// Lets the session of a device end its connection.
+    #[cold]
+    pub(crate) fn finish_session(&mut self, cx: &mut Context, key: ConnKey, end: End) {
+        self.change_session(cx, key, |it, around| it.finish(around, end));
+        self.follow_session(cx, key);
+    }
+
+    /// Tells a device why its connection ends, unless its session has done that.
+    #[cold]
+    pub(crate) fn say_farewell(&mut self, cx: &mut Context, key: ConnKey, reason: Reason) {
+        let (device, mut packet) = (self[key].device(), Vec::new());
+        let version = device.terms.version;
+        match device.session() {
+            Some(session) => session.say_farewell(&mut packet, version, reason),
+            None => write::refusal(&mut packet, version, reason),
+        }
+        self.send_bytes(cx, key, &packet);
     }
 
     /// Handles the deadlines of a device, and sets its timer for the next one.
@@ -165,12 +186,9 @@ impl Connections {
             // A packet may be unread, because the device has had to wait.
             Some(_) => connection.read_finally(cx),
         };
-        if let Err(again) = result {
-            return self.schedule_timer(key, again);
+        match result {
+            Ok(()) => self.finish_session(cx, key, End::Silent),
+            Err(again) => self.schedule_timer(key, again),
         }
-        cx.stats.stale_connections += 1;
-        let text = format_args!("Stale Client Connection - Closing");
-        cx.log.add(Level::Debug, &self[key].peer, text);
-        self.end(cx, key, CloseReason::StaleConnection, Farewell::Linger);
     }
 }

@@ -53,8 +53,6 @@ pub(super) struct Scratch {
     pub(super) is_refused: bool,
     /// Protocol line that is being built for one receiver.
     pub(super) line: Vec<u8>,
-    /// Topic that is being built for a device.
-    pub(super) topic: Vec<u8>,
     pub(super) servers: Chosen,
     pub(super) passing: Passing,
     pub(super) traces: Traces,
@@ -83,7 +81,6 @@ impl Scratch {
             duplicate_check: 0,
             is_refused: false,
             line: Vec::new(),
-            topic: Vec::new(),
             servers: Chosen::default(),
             passing: Passing::new(),
             traces: Traces::new(),

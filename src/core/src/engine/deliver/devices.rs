@@ -7,14 +7,14 @@ use crate::engine::peers::Envelope;
 use crate::engine::schedule::prices::SESSION_WORK;
 use crate::interest::{ConnKey, Target};
 use crate::meter::SKIP_WORK;
-use crate::mqtt::{Arrival, CERTIFICATES, Packets, is_direct, is_hidden};
-use crate::proto::mqtt::topic;
-use crate::proto::mqtt::write::{self, Head};
+use crate::mqtt::{Arrival, Packets, Publication, Terms, is_direct, is_hidden};
+use crate::proto::mqtt::Version;
+use crate::proto::mqtt::write::Head;
 use crate::proto::route::split_stream_reply;
 
 impl Fanout<'_> {
-    /// Copies a message as a PUBLISH with QoS 0, which has neither headers nor a reply subject, or
-    /// passes it to the session. Returns `false` if the device cannot receive it.
+    /// Copies a message as a PUBLISH with QoS 0, or passes it to the session.
+    /// Returns `false` if the device cannot receive it.
     ///
     /// # Cost
     /// Linear in the length of the subject, and in the bytes that it appends. Both are charged.
@@ -49,36 +49,55 @@ impl Fanout<'_> {
             connection.call_session(self.cx, &mut out, |it, around| it.receive(around, &arrival));
             return self.end_call(key, out, payload.len());
         }
-        let Some(session) = connection.device().session() else {
+        let device = connection.device();
+        let terms = device.terms;
+        let Some(session) = device
+            .session()
+            .filter(|_| !is_hidden(sub.subject(), subject))
+        else {
             return false;
+        };
+        let reply = match stored {
+            _ if terms.version == Version::V3 => None,
+            Some((receipt, _)) => Some(receipt),
+            None => message.line().reply,
+        };
+        let mut copy = Publication {
+            subject,
+            reply: reply.unwrap_or_default(),
+            headers,
+            payload,
+            filter_id: 0,
         };
         let is_published_here = is_own_account && !message.is_imported && stored.is_none();
-        if is_hidden(sub.subject(), subject) {
-            return false;
-        } else if is_published_here && session.is_stored(sub.sid(), headers) {
+        let Some((head, id)) = session.direct_head(sub.sid(), &copy, is_published_here) else {
             return true;
-        }
-        let head = Head {
-            is_retained: subject.starts_with(CERTIFICATES),
-            ..Head::default()
         };
+        copy.filter_id = id;
         if session.is_paused() {
-            let (mut out, parts) = (mem::take(&mut self.cx.device_packets), [subject, payload]);
-            connection.call_session(self.cx, &mut out, |it, around| it.keep(around, head, parts));
+            let mut out = mem::take(&mut self.cx.device_packets);
+            connection.call_session(self.cx, &mut out, |it, around| it.keep(around, head, &copy));
             return self.end_call(key, out, payload.len());
         }
-        let is_copied = self.append_packet(key, head, subject, payload);
+        let is_copied = self.append_packet(key, &terms, head, &copy);
         self.subs[own].delivered += u64::from(is_copied);
         is_copied
     }
 
     #[inline]
-    fn append_packet(&mut self, key: ConnKey, head: Head, subject: &[u8], payload: &[u8]) -> bool {
-        let scratch = &mut *self.scratch;
-        scratch.topic.clear();
-        scratch.line.clear();
-        topic::push_topic(&mut scratch.topic, subject).is_some()
-            && write::publish_head(&mut scratch.line, head, &scratch.topic, payload.len()).is_some()
+    fn append_packet(
+        &mut self,
+        key: ConnKey,
+        terms: &Terms,
+        head: Head,
+        copy: &Publication<'_>,
+    ) -> bool {
+        let (line, encoder) = (&mut self.scratch.line, &mut self.cx.device_packets.encoder);
+        let payload = copy.payload;
+        line.clear();
+        encoder
+            .push_head(line, (terms, self.cx.now), head, copy)
+            .is_some()
             && self.append_to_connection(key, 1, |outbox, pool, head| {
                 outbox.push(pool, head, payload);
                 payload.len()

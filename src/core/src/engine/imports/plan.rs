@@ -195,7 +195,10 @@ impl Imports {
         // Of the messages of a link, only requests to the API are mapped, which may name a domain.
         // So are those of a session, whose device has had its messages mapped before.
         let has_mappings = match &parts.connections[key] {
-            it if it.is_device() => publish.reply.is_some() && is_jetstream_api(publish.subject),
+            it if it.is_device() => {
+                publish.reply.is_some_and(|own| it.is_for_session(own))
+                    && is_jetstream_api(publish.subject)
+            }
             it => !it.is_internal() || is_link_request(publish.reply),
         };
         let is_mapped =

@@ -55,7 +55,7 @@ pub(super) fn handle_publish(
     } = op;
     let (cx, publisher) = (&parts.cx, &mut parts.connections[key]);
     // The check of a watched publisher may use up a reply permit, so it comes last.
-    if publish.reply.is_some_and(subject::is_reserved_reply)
+    if publish.reply.is_some_and(subject::is_reserved_reply) && !publisher.runs_command()
         || !publisher.is_watched() && !publisher.may_publish(publish.subject, cx.now)
     {
         refuse(parts, key, &{ publish });

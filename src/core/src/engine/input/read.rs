@@ -21,6 +21,7 @@ use crate::engine::schedule::prices::{OPERATION_BYTE_WORK, READ_WORK, RECEIVED_B
 use crate::engine::schedule::{Class, Job};
 use crate::engine::{Edge, Engine, Mutant, Received};
 use crate::interest::ConnKey;
+use crate::mqtt::End;
 use crate::proto::leaf::parse_leaf;
 use crate::proto::route::{ParsedRoute, RouteOp};
 use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, encode};
@@ -138,8 +139,8 @@ impl Engine {
     /// Ends a connection whose input has ended or failed.
     #[cold]
     fn end_input(&mut self, edge: &mut impl Edge, key: ConnKey, received: Received) {
-        if self.parts.connections[key].is_device() {
-            self.clean_up_session(edge, key);
+        if self.parts.connections[key].is_device() && !self.leave_session(edge, key) {
+            return;
         }
         let (reason, how) = match received {
             // The client may have closed only its write side, and still expect earlier messages.
@@ -497,15 +498,20 @@ impl Engine {
         result == Ok(true)
     }
 
-    /// Lets the session of a device whose socket has ended delete what goes with it.
+    /// Ends the session of a device whose socket has ended. Returns whether the connection can
+    /// end, too. Otherwise the session does that when its messages are stored.
     #[cold]
-    fn clean_up_session(&mut self, edge: &mut impl Edge, key: ConnKey) {
+    fn leave_session(&mut self, edge: &mut impl Edge, key: ConnKey) -> bool {
         let Parts {
             cx, connections, ..
         } = &mut self.parts;
-        connections.change_session(cx, key, |it, around| it.clean_up(around));
+        connections.finish_session(cx, key, End::Disconnected);
+        if (connections[key].device().session()).is_some_and(|it| it.end().is_none()) {
+            return false;
+        }
         // What cannot be sent now goes after its `inactive_threshold`.
-        let _ = self.for_device().run_commands(edge, key);
+        let _ = self.for_device().run_last_commands(edge, key);
+        true
     }
 
     /// Handles the operation of another server at the start of `input`.

@@ -150,7 +150,8 @@ fn admit(parts: &mut Parts, key: ConnKey, publish: &Publish<'_>, subject: &[u8])
     };
     let system = parts.cx.config.accounts.system().map(|it| it.id());
     let is_allowed = (!publish.reply.is_some_and(is_reserved_reply)
-        || parts.connections[key].is_link())
+        || parts.connections[key].is_link()
+        || parts.connections[key].runs_command())
         && !is_reserved_subject(subject, system == Some(parts.connections[key].account()))
         && parts.connections[key].may_publish(subject, parts.cx.now);
     match is_allowed {

@@ -1,19 +1,35 @@
-//! The packets of MQTT 3.1.1 and 3.1, and the subjects for its topics.
+//! The packets of MQTT 5, 3.1.1 and 3.1, and the subjects for its topics.
 //!
 //! ```text
 //! packet   type and flags u8 | length of the rest, 1 to 4 bytes | rest
 //! ```
 //!
 //! A parsed packet borrows from the input. A number such as `[MQTT-2.2.2-2]` is that of a statement
-//! in the standard.
+//! in the standard of version 3.1.1, and `[MQTT5-2.2.1-3]` one in that of version 5.
 
+mod fields;
 mod parse;
+mod properties;
+mod reason;
 #[cfg(test)]
 mod tests;
 pub mod topic;
 pub mod write;
 
-pub use parse::{Filters, Parsed, parse};
+pub use fields::is_accepted;
+pub use parse::{Filters, Parsed, announced_version, parse};
+pub use properties::{Properties, Property, Value, allowed};
+pub use reason::{Fault, Reason};
+
+/// Version of the protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Version {
+    /// MQTT 3.1.1, or 3.1.
+    #[default]
+    V3,
+    /// MQTT 5.
+    V5,
+}
 
 /// Packet of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +48,13 @@ pub enum Packet<'a> {
     Unsubscribe(u16, Filters<'a>),
     /// PINGREQ.
     Ping,
-    /// The orderly end, which discards the will.
-    Disconnect,
+    /// The orderly end.
+    Disconnect {
+        /// Whether the will is published all the same.
+        keeps_will: bool,
+        /// New time for which the session outlasts the connection, in seconds.
+        expiry_s: Option<u32>,
+    },
 }
 
 /// Step after a PUBLISH. Its value is the first byte of its packet.
@@ -52,12 +73,16 @@ pub enum Ack {
 /// Content of CONNECT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connect<'a> {
+    /// Version of all packets of the connection.
+    pub version: Version,
     /// Id of the client, which may be empty.
     pub client_id: &'a str,
-    /// Whether the session ends with the connection.
+    /// Whether an older session is discarded. Before MQTT 5, the new one ends with the connection.
     pub is_clean: bool,
     /// Longest time between two packets of the client in seconds, or 0 for no limit.
     pub keep_alive_s: u16,
+    /// Properties, which only MQTT 5 has.
+    pub properties: Properties<'a>,
     /// Message that is published if the connection ends without DISCONNECT.
     pub will: Option<Publish<'a>>,
     /// Name of the user.
@@ -69,7 +94,7 @@ pub struct Connect<'a> {
 /// Content of PUBLISH, or a will.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Publish<'a> {
-    /// Topic, which is not empty and has no wildcard.
+    /// Topic, which has no wildcard. It is only empty beside an alias.
     pub topic: &'a str,
     /// Quality of service, from 0 to 2.
     pub qos: u8,
@@ -77,21 +102,35 @@ pub struct Publish<'a> {
     pub is_retained: bool,
     /// Identifier for the acknowledgements. It is 0 with QoS 0, and in a will.
     pub id: u16,
+    /// Properties, which only MQTT 5 has.
+    pub properties: Properties<'a>,
     /// Payload.
     pub payload: &'a [u8],
 }
 
-/// Answer to CONNECT.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConnectCode {
-    /// The client is connected.
-    Accepted = 0,
-    /// The server does not have the version of the protocol.
-    UnknownVersion = 1,
-    /// The client id is not allowed.
-    RefusedId = 2,
-    /// The server cannot serve the client.
-    Unavailable = 3,
-    /// The login is refused.
-    NotAuthorized = 5,
+/// What a client asks for with a filter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FilterOptions {
+    /// Highest quality of service.
+    pub qos: u8,
+    /// Whether the client's own messages are left out.
+    pub is_no_local: bool,
+    /// Whether a message has the retain flag that its publisher has given it.
+    pub keeps_retain_flag: bool,
+    /// Whether the retained messages are sent.
+    pub retain_handling: RetainHandling,
+    /// Subscription identifier that each message gets, or 0.
+    pub id: u32,
+}
+
+/// When SUBSCRIBE causes the retained messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RetainHandling {
+    /// Each time.
+    #[default]
+    Always,
+    /// Only if the session has not had the filter.
+    IfNew,
+    /// Never.
+    Never,
 }

@@ -1,11 +1,11 @@
 //! Parser for the packets of clients. It keeps no state between calls.
 
-use super::{Ack, Connect, Packet, Publish};
-
-/// Why the input is invalid. The connection must then be closed.
-type Fault = &'static str;
-
-const CUT_OFF: Fault = "a packet ends within a field";
+use super::fields::{Fields, check_topic};
+use super::properties::allowed;
+use super::{
+    Ack, Connect, Fault, FilterOptions, Packet, Properties, Property, Publish, Reason,
+    RetainHandling, Version,
+};
 
 /// Result of [`parse`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,12 +20,13 @@ pub enum Parsed<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Filters<'a> {
     rest: Fields<'a>,
-    has_qos: bool,
+    /// The bits that the byte with the options may have, if there is one.
+    option_bits: Option<u8>,
+    id: u32,
 }
 
 impl<'a> Iterator for Filters<'a> {
-    /// A filter with the QoS that is asked for.
-    type Item = (&'a str, u8);
+    type Item = (&'a str, FilterOptions);
 
     fn next(&mut self) -> Option<Self::Item> {
         self.take_filter().ok()
@@ -33,8 +34,14 @@ impl<'a> Iterator for Filters<'a> {
 }
 
 impl<'a> Filters<'a> {
-    fn new(rest: Fields<'a>, has_qos: bool) -> Result<Self, Fault> {
-        let filters = Filters { rest, has_qos };
+    fn new(mut rest: Fields<'a>, version: Version, has_options: bool) -> Result<Self, Fault> {
+        let allowed = [allowed::UNSUBSCRIBE, allowed::SUBSCRIBE][usize::from(has_options)];
+        let id = properties(&mut rest, version, allowed)?.number(Property::SubscriptionId);
+        let filters = Filters {
+            rest,
+            option_bits: has_options.then_some(if version == Version::V5 { 0x3f } else { 3 }),
+            id: id.unwrap_or(0),
+        };
         let mut unchecked = filters;
         // [MQTT-3.8.3-3], [MQTT-3.10.3-2]
         loop {
@@ -45,128 +52,166 @@ impl<'a> Filters<'a> {
         }
     }
 
-    fn take_filter(&mut self) -> Result<(&'a str, u8), Fault> {
+    fn take_filter(&mut self) -> Result<(&'a str, FilterOptions), Fault> {
+        const FAULT: Fault = Fault::malformed("a filter has unknown options");
         let filter = self.rest.text()?;
-        let qos = if self.has_qos { self.rest.byte()? } else { 0 };
-        Ok((filter, check_qos(qos)?))
-    }
-}
-
-/// The part of a packet that has not been read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn byte(&mut self) -> Result<u8, Fault> {
-        self.0.split_off_first().copied().ok_or(CUT_OFF)
-    }
-
-    fn number(&mut self) -> Result<u16, Fault> {
-        Ok(u16::from_be_bytes([self.byte()?, self.byte()?]))
-    }
-
-    /// [MQTT-2.3.1-1]
-    fn id(&mut self) -> Result<u16, Fault> {
-        Some(self.number()?)
-            .filter(|&id| id != 0)
-            .ok_or("the identifier is 0")
-    }
-
-    fn bytes(&mut self) -> Result<&'a [u8], Fault> {
-        let len = usize::from(self.number()?);
-        self.0.split_off(..len).ok_or(CUT_OFF)
-    }
-
-    /// [MQTT-1.5.3-1], [MQTT-1.5.3-2]
-    fn text(&mut self) -> Result<&'a str, Fault> {
-        let text = str::from_utf8(self.bytes()?)
-            .ok()
-            .filter(|it| !it.contains('\0'));
-        text.ok_or("a text is not UTF-8, or has a null character")
-    }
-
-    /// [MQTT-3.3.2-2], [MQTT-4.7.3-1]
-    fn topic(&mut self) -> Result<&'a str, Fault> {
-        let topic = self.text()?;
-        match topic.is_empty() || memchr::memchr2(b'+', b'#', topic.as_bytes()).is_some() {
-            true => Err("a topic is empty, or has a wildcard"),
-            false => Ok(topic),
+        let byte = self.option_bits.map_or(Ok(0), |_| self.rest.byte())?;
+        let options = FilterOptions {
+            qos: check_qos(byte & 3)?,
+            is_no_local: byte & 4 != 0,
+            keeps_retain_flag: byte & 8 != 0,
+            retain_handling: match byte >> 4 {
+                _ if byte & !self.option_bits.unwrap_or(0) != 0 => return Err(FAULT),
+                0 => RetainHandling::Always,
+                1 => RetainHandling::IfNew,
+                2 => RetainHandling::Never,
+                _ => return Err(FAULT),
+            },
+            id: self.id,
+        };
+        // [MQTT5-3.8.3-4]
+        match options.is_no_local && filter.starts_with(super::topic::SHARED) {
+            true => Err(Fault::violation("a shared filter has No Local")),
+            false => Ok((filter, options)),
         }
-    }
-
-    fn end<T>(self, packet: T) -> Result<T, Fault> {
-        self.0
-            .is_empty()
-            .then_some(packet)
-            .ok_or("a packet is longer than its fields")
     }
 }
 
 fn check_qos(qos: u8) -> Result<u8, Fault> {
-    (qos <= 2).then_some(qos).ok_or("a QoS is above 2")
+    (qos <= 2)
+        .then_some(qos)
+        .ok_or(Fault::malformed("a QoS is above 2"))
 }
 
-/// Parses the packet at the start of `input`.
+#[inline]
+fn properties<'a>(
+    fields: &mut Fields<'a>,
+    version: Version,
+    allowed: &'static [Property],
+) -> Result<Properties<'a>, Fault> {
+    let len = match version {
+        Version::V3 => 0,
+        Version::V5 => fields.varint()?,
+    };
+    match len {
+        0 => Ok(Properties::default()),
+        _ => Properties::new(fields.take(len as usize)?, allowed),
+    }
+}
+
+/// Reads the reason code and the properties at the end of a packet, which may both be left out.
+#[inline]
+fn outcome<'a>(
+    mut fields: Fields<'a>,
+    version: Version,
+    allowed: &'static [Property],
+) -> Result<(u8, Properties<'a>), Fault> {
+    let has_more = |it: &Fields<'_>| version == Version::V5 && !it.0.is_empty();
+    let code = if has_more(&fields) { fields.byte()? } else { 0 };
+    let properties = match has_more(&fields) {
+        true => properties(&mut fields, version, allowed)?,
+        false => Properties::default(),
+    };
+    fields.end((code, properties))
+}
+
+/// Returns the number of bytes in the length of the packet at the start of `input`, if it has come.
+#[inline]
+fn length_bytes(input: &[u8]) -> Option<usize> {
+    let last = input.iter().skip(1).take(4).position(|byte| *byte < 0x80);
+    last.map(|it| it + 1)
+}
+
+/// Returns the version of the CONNECT at the start of `input`, which may be malformed or incomplete.
+pub fn announced_version(input: &[u8]) -> Version {
+    let rest = length_bytes(input).map(|it| &input[1 + it..]);
+    match rest.is_some_and(|it| it.starts_with(b"\0\x04MQTT\x05")) {
+        true => Version::V5,
+        false => Version::V3,
+    }
+}
+
+/// Parses the packet at the start of `input`. A CONNECT has its own `version`.
 ///
 /// # Errors
 /// Returns the reason if the packet is invalid. One with more than `bytes_max` bytes is refused
 /// before it has arrived.
 #[inline]
-pub fn parse(input: &[u8], bytes_max: usize) -> Result<Parsed<'_>, Fault> {
-    let digits = input.iter().skip(1).take(4);
-    let Some(last) = digits.clone().position(|byte| *byte < 0x80) else {
-        return match digits.count() {
-            4 => Err("the length of a packet has more than four bytes"),
-            _ => Ok(Parsed::Incomplete(0)),
-        };
+pub fn parse(input: &[u8], version: Version, bytes_max: usize) -> Result<Parsed<'_>, Fault> {
+    const TOO_LONG: Fault = Fault::malformed("the length of a packet has more than four bytes");
+    let start = match length_bytes(input) {
+        Some(count) => 1 + count,
+        None if input.len() > 4 => return Err(TOO_LONG),
+        None => return Ok(Parsed::Incomplete(0)),
     };
-    let start = last + 2;
     let rest_len = input[1..start]
         .iter()
         .rfold(0, |len, byte| len << 7 | usize::from(byte & 0x7f));
     let len = start + rest_len;
     match input.get(start..len) {
-        _ if len > bytes_max => Err("a packet is too large"),
-        Some(rest) => Ok(Parsed::Packet(packet(input[0], Fields(rest))?, len)),
+        _ if len > bytes_max => Err(Fault::new(Reason::TooLarge, "a packet is too large")),
+        Some(rest) => Ok(Parsed::Packet(
+            packet(input[0], Fields(rest), version)?,
+            len,
+        )),
         None => Ok(Parsed::Incomplete(len)),
     }
 }
 
 /// The first byte is matched with its flags, which are fixed. [MQTT-2.2.2-2]
 #[inline]
-fn packet(first: u8, mut fields: Fields<'_>) -> Result<Packet<'_>, Fault> {
-    match first {
-        0x10 => connect(fields),
-        0x30..=0x3f => publish(first, fields).map(Packet::Publish),
-        0x40 => acknowledgement(Ack::Accepted, fields),
-        0x50 => acknowledgement(Ack::Received, fields),
-        0x62 => acknowledgement(Ack::Released, fields),
-        0x70 => acknowledgement(Ack::Completed, fields),
-        0x82 => Ok(Packet::Subscribe(fields.id()?, Filters::new(fields, true)?)),
-        0xa2 => Ok(Packet::Unsubscribe(
-            fields.id()?,
-            Filters::new(fields, false)?,
-        )),
-        0xc0 => fields.end(Packet::Ping),
-        0xe0 => fields.end(Packet::Disconnect),
-        _ => Err("a packet has an unknown type, or wrong flags"),
-    }
-}
-
-#[inline]
-fn acknowledgement(ack: Ack, mut fields: Fields<'_>) -> Result<Packet<'_>, Fault> {
+fn packet(first: u8, mut fields: Fields<'_>, version: Version) -> Result<Packet<'_>, Fault> {
+    let ack = match first {
+        0x10 => return connect(fields),
+        0x30..=0x3f => return publish(first, fields, version).map(Packet::Publish),
+        0x40 => Ack::Accepted,
+        0x50 => Ack::Received,
+        0x62 => Ack::Released,
+        0x70 => Ack::Completed,
+        0x82 => {
+            let id = fields.id()?;
+            return Filters::new(fields, version, true).map(|it| Packet::Subscribe(id, it));
+        }
+        0xa2 => {
+            let id = fields.id()?;
+            return Filters::new(fields, version, false).map(|it| Packet::Unsubscribe(id, it));
+        }
+        0xc0 => return fields.end(Packet::Ping),
+        0xe0 => {
+            return outcome(fields, version, allowed::DISCONNECT).map(|it| Packet::Disconnect {
+                keeps_will: it.0 != 0,
+                expiry_s: it.1.number(Property::SessionExpiry),
+            });
+        }
+        0xf0 if version == Version::V5 => return Err(Fault::violation("AUTH is not supported")),
+        _ => {
+            let text = "a packet has an unknown type, or wrong flags";
+            return Err(Fault::malformed(text));
+        }
+    };
     let id = fields.id()?;
-    fields.end(Packet::Acknowledgement(ack, id))
+    // A refusal in PUBREC ends the delivery, as PUBACK does. [MQTT5-4.3.3-4]
+    Ok(match outcome(fields, version, allowed::ACK)? {
+        (0x80.., _) if ack == Ack::Received => Packet::Acknowledgement(Ack::Accepted, id),
+        _ => Packet::Acknowledgement(ack, id),
+    })
 }
 
 #[inline]
-fn publish(flags: u8, mut fields: Fields<'_>) -> Result<Publish<'_>, Fault> {
+fn publish(flags: u8, mut fields: Fields<'_>, version: Version) -> Result<Publish<'_>, Fault> {
     let qos = check_qos(flags >> 1 & 3)?;
+    let topic = fields.text()?;
+    let id = if qos > 0 { fields.id()? } else { 0 };
+    let properties = properties(&mut fields, version, allowed::PUBLISH)?;
+    if !topic.is_empty() || properties.value(Property::TopicAlias).is_none() {
+        check_topic(topic)?;
+    }
     Ok(Publish {
-        topic: fields.topic()?,
+        topic,
         qos,
         is_retained: flags & 1 != 0,
-        id: if qos > 0 { fields.id()? } else { 0 },
+        id,
+        properties,
         payload: fields.0,
     })
 }
@@ -179,22 +224,28 @@ fn connect(mut fields: Fields<'_>) -> Result<Packet<'_>, Fault> {
     const WILL_RETAINED: u8 = 0x20;
     const PASSWORD: u8 = 0x40;
     const USER: u8 = 0x80;
-    match (fields.bytes()?, fields.byte()?) {
-        (b"MQTT", 4) | (b"MQIsdp", 3) => {}
+    let version = match (fields.bytes()?, fields.byte()?) {
+        (b"MQTT", 4) | (b"MQIsdp", 3) => Version::V3,
+        (b"MQTT", 5) => Version::V5,
         (b"MQTT" | b"MQIsdp", _) => return Ok(Packet::UnknownVersion),
-        _ => return Err("the protocol is not MQTT"),
-    }
+        _ => return Err(Fault::malformed("the protocol is not MQTT")),
+    };
     let flags = fields.byte()?;
     let has = |flag: u8| flags & flag != 0;
     // [MQTT-3.1.2-3], [MQTT-3.1.2-11], [MQTT-3.1.2-22]
-    if has(RESERVED) || !has(WILL) && has(WILL_QOS | WILL_RETAINED) || has(PASSWORD) && !has(USER) {
-        return Err("CONNECT has wrong flags");
+    if has(RESERVED)
+        || !has(WILL) && has(WILL_QOS | WILL_RETAINED)
+        || version == Version::V3 && has(PASSWORD) && !has(USER)
+    {
+        return Err(Fault::malformed("CONNECT has wrong flags"));
     }
     let keep_alive_s = fields.number()?;
+    let own = properties(&mut fields, version, allowed::CONNECT)?;
     let client_id = fields.text()?;
     let will = has(WILL).then(|| {
         Ok::<_, Fault>(Publish {
-            topic: fields.topic()?,
+            properties: properties(&mut fields, version, allowed::WILL)?,
+            topic: check_topic(fields.text()?)?,
             qos: check_qos((flags & WILL_QOS) >> 3)?,
             is_retained: has(WILL_RETAINED),
             id: 0,
@@ -202,9 +253,11 @@ fn connect(mut fields: Fields<'_>) -> Result<Packet<'_>, Fault> {
         })
     });
     let connect = Connect {
+        version,
         client_id,
         is_clean: has(CLEAN),
         keep_alive_s,
+        properties: own,
         will: will.transpose()?,
         user: has(USER).then(|| fields.text()).transpose()?,
         password: has(PASSWORD).then(|| fields.bytes()).transpose()?,

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
+use super::Version::{V3, V5};
 use super::*;
 use crate::subject::{is_valid_literal, matches};
 
@@ -18,9 +19,11 @@ fn packet_is_parsed_only_when_it_is_complete() {
     let input = [&[0x10, CONNECT.len() as u8 - 2], &CONNECT[2..]].concat();
     for len in 0..input.len() {
         let needed = if len < 2 { 0 } else { input.len() };
-        assert_eq!(parse(&input[..len], 99), Ok(Parsed::Incomplete(needed)));
+        assert_eq!(parse(&input[..len], V3, 99), Ok(Parsed::Incomplete(needed)));
     }
     let connect = Connect {
+        version: V3,
+        properties: Properties::default(),
         client_id: "c",
         is_clean: true,
         keep_alive_s: 60,
@@ -29,16 +32,20 @@ fn packet_is_parsed_only_when_it_is_complete() {
             qos: 1,
             is_retained: true,
             id: 0,
+            properties: Properties::default(),
             payload: b"",
         }),
         user: Some("u"),
         password: Some(b"p"),
     };
     assert_eq!(
-        parse(&input, 99),
+        parse(&input, V3, 99),
         Ok(Parsed::Packet(Packet::Connect(connect), input.len()))
     );
-    assert_eq!(parse(&input[..2], 9), Err("a packet is too large"));
+    assert_eq!(
+        parse(&input[..2], V3, 9).unwrap_err().reason,
+        Reason::TooLarge
+    );
 }
 
 #[test]
@@ -62,8 +69,42 @@ fn malformed_packets_are_refused() {
         b"\x60\x02\0\x01",
         b"\xc0\x01\0",
     ] {
-        assert!(parse(input, 99).is_err(), "{input:?}");
+        assert!(parse(input, V3, 99).is_err(), "{input:?}");
     }
+}
+
+#[test]
+fn packets_of_version_5_are_refused_with_their_reason() {
+    use Reason::{Malformed, ProtocolError};
+    for (input, reason) in [
+        (&b"\x30\x08\0\x01t\x04\x01\x01\x01\x01"[..], ProtocolError),
+        (b"\x30\x06\0\x01t\x02\x01\x02", ProtocolError),
+        (b"\x30\x08\0\x01t\x04\x08\0\x01#", ProtocolError),
+        (b"\x30\x08\0\x01t\x04\x03\0\x01\n", ProtocolError),
+        (b"\x30\x03\0\0\0", ProtocolError),
+        (b"\x30\x06\0\x01t\x02\x0b\x01", Malformed),
+        (b"\x30\x05\0\x01t\x80\0", Malformed),
+        (b"\x30\x05\0\x01t\x09\x01", Malformed),
+        (b"\x82\x09\0\x01\x02\x0b\0\0\x01t\0", ProtocolError),
+        (b"\x82\x07\0\x01\0\0\x01t\x30", Malformed),
+        (b"\x82\x10\0\x01\0\0\x0a$share/g/t\x04", ProtocolError),
+        (b"\xf0\0", ProtocolError),
+    ] {
+        assert_eq!(
+            parse(input, V5, 99).unwrap_err().reason,
+            reason,
+            "{input:?}"
+        );
+    }
+}
+
+#[test]
+fn refusal_in_pubrec_ends_the_delivery() {
+    let ended = Packet::Acknowledgement(Ack::Accepted, 7);
+    assert_eq!(
+        parse(b"\x50\x03\0\x07\x80", V5, 99),
+        Ok(Parsed::Packet(ended, 5))
+    );
 }
 
 #[test]
@@ -77,13 +118,16 @@ fn topics_have_the_subjects_of_nats_server() {
     ] {
         assert_eq!(subject(topic).unwrap(), expected.as_bytes());
     }
-    assert_eq!(subject("a\r\nPUB b"), None);
+    assert_eq!(
+        ["a\r\nPUB b", "\u{85}", "\u{1fffe}"].map(subject),
+        [None, None, None]
+    );
     assert_eq!(topic::pattern("+/*/#").unwrap(), b"*./2A.>");
     assert_eq!(
         ["", "a+", "#/a", "a/b#"].map(topic::pattern),
         [None, None, None, None]
     );
-    for subject in [&b"a+b"[..], b"\xff", b"/"] {
+    for subject in [&b"a+b"[..], b"\xff", b"/", "\u{ffff}".as_bytes()] {
         assert_eq!(topic::push_topic(&mut Vec::new(), subject), None);
     }
 }
@@ -101,12 +145,16 @@ proptest! {
     }
 
     #[test]
-    fn written_message_is_parsed(len in prop_oneof![120..130usize, 16_375..16_390usize]) {
-        let mut packet = Vec::new();
-        write::publish_head(&mut packet, write::Head::default(), b"t", len).unwrap();
+    fn written_message_is_parsed(len in prop_oneof![110..130usize, 16_365..16_390usize], is_v5: bool) {
+        let (version, bytes) = if is_v5 { (V5, Some(&b"\x03\0\x01x"[..])) } else { (V3, None) };
+        let (mut packet, head) = (Vec::new(), write::Head::default());
+        write::publish_head(&mut packet, head, (b"t", bytes), len, usize::MAX).unwrap();
         let payload = &vec![7; len];
         packet.extend(payload);
-        let publish = Publish { topic: "t", qos: 0, is_retained: false, id: 0, payload };
-        prop_assert_eq!(parse(&packet, usize::MAX), Ok(Parsed::Packet(Packet::Publish(publish), packet.len())));
+        let properties = bytes.map(|it| Properties::new(it, allowed::PUBLISH).unwrap()).unwrap_or_default();
+        let publish = Publish { topic: "t", qos: 0, is_retained: false, id: 0, properties, payload };
+        prop_assert_eq!(parse(&packet, version, usize::MAX), Ok(Parsed::Packet(Packet::Publish(publish), packet.len())));
+        let fits = |max| write::publish_head(&mut Vec::new(), head, (b"t", bytes), len, max).is_some();
+        prop_assert!(fits(packet.len()) && !fits(packet.len() - 1));
     }
 }

@@ -9,7 +9,11 @@
 //!
 //! nats-server has the same subjects, but not the third row.
 
+use super::is_accepted;
 use crate::subject::tokens;
+
+/// Start of a filter whose messages a group of devices shares.
+pub const SHARED: &str = "$share/";
 
 /// Characters that a subject cannot have as they are, with their forms. A reader tries them in
 /// this order.
@@ -47,7 +51,8 @@ pub fn push_subject(out: &mut Vec<u8>, topic: &str) -> Option<()> {
         push_level(out, level)?;
         out.push(b'.');
     }
-    out.pop().map(drop)
+    out.pop();
+    (topic.is_ascii() || is_accepted(topic)).then_some(())
 }
 
 /// Returns the pattern for a filter, or `None` if that is invalid. If the pattern ends with `.>`,
@@ -84,7 +89,8 @@ pub fn push_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
         out.push(b'/');
     }
     out.pop();
-    let is_forbidden = |it: char| matches!(it, '+' | '#') || it.is_control();
-    let topic = str::from_utf8(out).ok()?;
-    (!topic.is_empty() && !topic.contains(is_forbidden)).then_some(())
+    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') & !matches!(byte, b'+' | b'#');
+    let is_valid = |topic: &str| !topic.contains(['+', '#']) && is_accepted(topic);
+    let is_valid = out.iter().all(is_plain) || str::from_utf8(out).is_ok_and(is_valid);
+    (!out.is_empty() && is_valid).then_some(())
 }

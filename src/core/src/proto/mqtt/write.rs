@@ -1,48 +1,98 @@
 //! The packets that the server sends.
 
-use super::{Ack, ConnectCode};
+use super::properties::push_varint;
+use super::{Ack, Reason, Version};
 
 /// PINGRESP.
 pub const PONG: &[u8] = &[0xd0, 0];
-/// Code in SUBACK for a refused filter.
-pub const REFUSED: u8 = 0x80;
 /// Most bytes after the length of a packet.
-const REST_BYTES_MAX: usize = (1 << 28) - 1;
+pub const REST_BYTES_MAX: usize = (1 << 28) - 1;
 
 #[inline]
-fn push_start(out: &mut Vec<u8>, first: u8, mut rest_len: usize) {
-    out.push(first);
-    while rest_len >= 0x80 {
-        out.push(rest_len as u8 | 0x80);
-        rest_len >>= 7;
+fn varint_len(value: usize) -> usize {
+    (value | 1).ilog2() as usize / 7 + 1
+}
+
+/// Appends a packet that consists of `start`, the `properties` if the version has any, and `end`.
+fn push_packet(out: &mut Vec<u8>, version: Version, first: u8, parts: [&[u8]; 3]) {
+    let [start, properties, end] = parts;
+    let mut rest = start.to_vec();
+    if version == Version::V5 {
+        push_varint(&mut rest, properties.len());
+        rest.extend_from_slice(properties);
     }
-    out.push(rest_len as u8);
+    out.push(first);
+    push_varint(out, rest.len() + end.len());
+    out.extend(rest.iter().chain(end));
 }
 
-/// Returns CONNACK.
-pub fn connack(code: ConnectCode, has_session: bool) -> [u8; 4] {
-    [0x20, 2, has_session.into(), code as u8]
+/// Appends CONNACK.
+pub fn connack(
+    out: &mut Vec<u8>,
+    version: Version,
+    (reason, has_session): (Reason, bool),
+    properties: &[u8],
+) {
+    let start = match version {
+        Version::V3 => [has_session.into(), reason.old_code()],
+        Version::V5 => [has_session.into(), reason as u8],
+    };
+    push_packet(out, version, 0x20, [&start, properties, b""]);
 }
 
-/// Returns PUBACK, PUBREC, PUBREL or PUBCOMP.
+/// Appends the CONNACK for a connection that ends before it has been accepted, if it gets one.
+pub fn refusal(out: &mut Vec<u8>, version: Version, reason: Reason) {
+    let reason = match reason {
+        // [MQTT-3.1.4-1]
+        Reason::Malformed | Reason::ProtocolError | Reason::TooLarge if version == Version::V3 => {
+            return;
+        }
+        Reason::Success | Reason::KeepAliveTimeout => return,
+        Reason::MaximumConnectTime => Reason::NotAuthorized,
+        // Only DISCONNECT has these codes.
+        Reason::ShuttingDown | Reason::TakenOver | Reason::AdministrativeAction => {
+            Reason::Unavailable
+        }
+        other => other,
+    };
+    connack(out, version, (reason, false), b"");
+}
+
+/// Appends PUBACK, PUBREC, PUBREL or PUBCOMP. Only MQTT 5 can have a `reason` other than success.
 #[inline]
-pub fn ack(ack: Ack, id: u16) -> [u8; 4] {
+pub fn ack(out: &mut Vec<u8>, ack: Ack, id: u16, reason: Reason) {
     let [high, low] = id.to_be_bytes();
-    [ack as u8, 2, high, low]
+    match reason {
+        Reason::Success => out.extend_from_slice(&[ack as u8, 2, high, low]),
+        _ => out.extend_from_slice(&[ack as u8, 3, high, low, reason as u8]),
+    }
 }
 
-/// Returns SUBACK, which has a code for each filter.
-pub fn suback(id: u16, codes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::new();
-    push_start(&mut out, 0x90, 2 + codes.len());
-    out.extend(id.to_be_bytes().iter().chain(codes));
-    out
+/// Appends SUBACK, which has the QoS or the refusal of each filter.
+pub fn suback(
+    out: &mut Vec<u8>,
+    version: Version,
+    id: u16,
+    results: impl Iterator<Item = Result<u8, Reason>>,
+) {
+    let code = |reason| match version {
+        Version::V3 => Reason::Unspecified as u8,
+        Version::V5 => reason as u8,
+    };
+    let codes = Vec::from_iter(results.map(|it| it.unwrap_or_else(code)));
+    push_packet(out, version, 0x90, [&id.to_be_bytes(), b"", &codes]);
 }
 
-/// Returns UNSUBACK.
-pub fn unsuback(id: u16) -> [u8; 4] {
-    let [high, low] = id.to_be_bytes();
-    [0xb0, 2, high, low]
+/// Appends UNSUBACK, which in MQTT 5 has a reason for each filter.
+pub fn unsuback(out: &mut Vec<u8>, version: Version, id: u16, reasons: &[Reason]) {
+    let known = reasons.iter().filter(|_| version == Version::V5);
+    let codes = Vec::from_iter(known.map(|it| *it as u8));
+    push_packet(out, version, 0xb0, [&id.to_be_bytes(), b"", &codes]);
+}
+
+/// Returns DISCONNECT, which only a client of MQTT 5 may get.
+pub fn disconnect(reason: Reason) -> [u8; 4] {
+    [0xe0, 2, reason as u8, 0]
 }
 
 /// The flags and the identifier of a PUBLISH.
@@ -58,20 +108,31 @@ pub struct Head {
     pub is_repeated: bool,
 }
 
-/// Appends a PUBLISH up to its payload. Returns `None` if it would be too large.
+/// Appends a PUBLISH up to its payload, with `properties` for MQTT 5. Returns `None` if it would
+/// have more than `bytes_max` bytes.
 #[inline]
-pub fn publish_head(out: &mut Vec<u8>, head: Head, topic: &[u8], payload_len: usize) -> Option<()> {
+pub fn publish_head(
+    out: &mut Vec<u8>,
+    head: Head,
+    (topic, properties): (&[u8], Option<&[u8]>),
+    payload_len: usize,
+    bytes_max: usize,
+) -> Option<()> {
     let topic_len = u16::try_from(topic.len()).ok()?;
     let id = &head.id.to_be_bytes()[..2 * usize::from(head.qos > 0)];
-    let rest_len = 2 + topic.len() + id.len() + payload_len;
-    let flags = u8::from(head.is_repeated) << 3 | head.qos << 1 | u8::from(head.is_retained);
-    push_start(
-        out,
-        0x30 | flags,
-        Some(rest_len).filter(|&it| it <= REST_BYTES_MAX)?,
-    );
+    let properties_len = properties.map_or(0, |it| varint_len(it.len()) + it.len());
+    let rest_len = 2 + topic.len() + id.len() + properties_len + payload_len;
+    if rest_len > REST_BYTES_MAX || 1 + varint_len(rest_len) + rest_len > bytes_max {
+        return None;
+    }
+    out.push(0x30 | u8::from(head.is_repeated) << 3 | head.qos << 1 | u8::from(head.is_retained));
+    push_varint(out, rest_len);
     out.extend_from_slice(&topic_len.to_be_bytes());
     out.extend_from_slice(topic);
     out.extend_from_slice(id);
+    if let Some(properties) = properties {
+        push_varint(out, properties.len());
+        out.extend_from_slice(properties);
+    }
     Some(())
 }

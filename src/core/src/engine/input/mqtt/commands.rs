@@ -3,7 +3,7 @@
 
 use std::mem;
 
-use super::{BUFFER_BYTES_KEPT, FromDevice};
+use super::{BUFFER_BYTES_KEPT, FromDevice, close_reason};
 use crate::client::CloseReason;
 use crate::client::device::Activity;
 use crate::engine::connections::{Farewell, INTERNAL_LIMITS};
@@ -14,7 +14,7 @@ use crate::engine::parts::Parts;
 use crate::engine::schedule::prices::SESSION_WORK;
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
-use crate::mqtt::{End, NOT_STORED, is_direct};
+use crate::mqtt::{End, is_direct};
 use crate::proto::{self, Op, Parsed};
 use crate::quote::Printable;
 
@@ -28,11 +28,7 @@ impl FromDevice<'_> {
         edge: &mut impl Edge,
         key: ConnKey,
     ) -> Result<bool, Blocked> {
-        let mut op = mem::take(self.op);
-        let result = self.run_each_command(edge, key, &mut op);
-        if op.capacity() <= BUFFER_BYTES_KEPT {
-            *self.op = op;
-        }
+        let result = self.run_last_commands(edge, key);
         let parts = &mut *self.parts;
         if result == Ok(true) {
             conclude(parts, key);
@@ -40,6 +36,23 @@ impl FromDevice<'_> {
         let may_go_on = result? && parts.connections[key].is_active();
         parts.connections.follow_session(&mut parts.cx, key);
         Ok(may_go_on)
+    }
+
+    /// Works like [`run_commands`](Self::run_commands), but leaves the end to the caller.
+    ///
+    /// # Errors
+    /// Returns what the next command must wait for.
+    pub(in crate::engine::input) fn run_last_commands(
+        &mut self,
+        edge: &mut impl Edge,
+        key: ConnKey,
+    ) -> Result<bool, Blocked> {
+        let mut op = mem::take(self.op);
+        let result = self.run_each_command(edge, key, &mut op);
+        if op.capacity() <= BUFFER_BYTES_KEPT {
+            *self.op = op;
+        }
+        result
     }
 
     fn run_each_command(
@@ -140,7 +153,7 @@ fn conclude(parts: &mut Parts, key: ConnKey) {
         return;
     };
     if let Some(End::Failed(text)) = session.take_warning().as_deref() {
-        let text = format_args!("MQTT: a filter is refused: {}", Printable(text.as_bytes()));
+        let text = format_args!("MQTT: a request is refused: {}", Printable(text.as_bytes()));
         cx.log.add(Level::Error, &peer, text);
     }
     if session.take_found_streams() {
@@ -167,8 +180,13 @@ fn conclude(parts: &mut Parts, key: ConnKey) {
                 CloseReason::SlowConsumerPending,
             );
         }
-        End::RefusedId(text) => (*text, CloseReason::ProtocolViolation),
-        End::NotStored => (NOT_STORED, CloseReason::ProtocolViolation),
+        End::Silent => {
+            cx.stats.stale_connections += 1;
+            let text = format_args!("Stale Client Connection - Closing");
+            cx.log.add(Level::Debug, &peer, text);
+            return connections.end(cx, key, CloseReason::StaleConnection, Farewell::Linger);
+        }
+        End::Refused(fault) => (fault.text, close_reason(*fault)),
         End::Failed(text) => {
             // The next session looks for the streams again, because one may have been deleted.
             cx.accounts_with_mqtt_streams.remove(&account);

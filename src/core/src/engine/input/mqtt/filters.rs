@@ -1,13 +1,16 @@
 //! The direct subscriptions for SUBSCRIBE and UNSUBSCRIBE. Such a packet stays in the input until
 //! all of its filters are done, and then goes to the session.
 
+use std::sync::Arc;
+
 use crate::engine::Edge;
 use crate::engine::input::operations;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::interest::ConnKey;
 use crate::mqtt::Filter;
-use crate::proto::mqtt::Filters;
+use crate::permissions::Permissions;
+use crate::proto::mqtt::{Filters, Reason};
 
 fn remove(
     filter: &Filter,
@@ -52,10 +55,21 @@ fn for_each<E: Edge>(
     apply: impl Fn(&Filter, &mut Parts, &mut E) -> Result<bool, FullLane>,
 ) -> Result<bool, FullLane> {
     let done = parts.connections[key].device().filters_done();
-    for (text, qos) in filters.skip(done) {
+    for (text, options) in filters.skip(done) {
         let granted = match Filter::new(text, parts.cx.config.limits.control_line_bytes_max) {
-            Some(filter) if apply(&filter, parts, edge)? => Some((filter, qos)),
-            _ => None,
+            Some(filter) if apply(&filter, parts, edge)? => Ok((filter, options)),
+            Some(filter) => {
+                let is_denied = |it: &Arc<Permissions>| {
+                    filter
+                        .subjects()
+                        .any(|own| !it.may_subscribe(own.1, filter.queue()))
+                };
+                match parts.connections[key].permissions().is_some_and(is_denied) {
+                    true => Err(Reason::NotAuthorized),
+                    false => Err(Reason::QuotaExceeded),
+                }
+            }
+            None => Err(Reason::InvalidFilter),
         };
         parts.connections[key].device().end_filter(granted);
         parts.cx.charge_interest(&mut parts.interest);
@@ -104,7 +118,9 @@ pub(super) fn unsubscribe(
     let is_done = for_each(parts, edge, key, filters, remove)?;
     if is_done {
         let filters = parts.connections[key].device().take_filters();
-        (parts.connections).change_session(&mut parts.cx, key, |it, _| it.unsubscribe(id, filters));
+        (parts.connections).change_session(&mut parts.cx, key, |it, around| {
+            it.unsubscribe(around, id, filters)
+        });
     }
     Ok(is_done)
 }

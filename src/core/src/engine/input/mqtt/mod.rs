@@ -7,27 +7,22 @@
 mod commands;
 mod connect;
 mod filters;
+mod messages;
 mod wills;
 
-use std::mem;
-
+use self::messages::payload_bytes_max;
 use super::Handled;
-use super::publish::{Operation, handle_publish};
-use super::translated::handle_translated;
 use crate::client::CloseReason;
 use crate::client::device::Activity;
 use crate::engine::Edge;
-use crate::engine::connections::{INTERNAL_LIMITS, Wait};
+use crate::engine::connections::Wait;
 use crate::engine::deliver::{Blocked, Deliveries};
-use crate::engine::imports::{self, Imports};
+use crate::engine::imports::Imports;
 use crate::engine::parts::Parts;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
 use crate::interest::ConnKey;
-use crate::mqtt::{DeviceMessage, End, HEADERS, RESERVED_PREFIX, Session};
-use crate::proto::encode::push_decimal;
-use crate::proto::mqtt::{self, ConnectCode, Packet, Parsed, topic};
-use crate::proto::{self, Op, parse_publish};
-use crate::subject::is_reserved_subject;
+use crate::mqtt::{End, Session};
+use crate::proto::mqtt::{self, Fault, Packet, Parsed, Reason};
 pub(crate) use wills::{publish_all_wills, publish_will};
 
 /// Most bytes of a packet besides the payload of a message.
@@ -41,52 +36,28 @@ pub(super) fn is_about_a_message(input: &[u8]) -> bool {
     matches!(input[0] >> 4, 3..=7)
 }
 
-/// Closes a device, and logs why.
+fn close_reason(fault: Fault) -> CloseReason {
+    match fault.reason {
+        Reason::Malformed => CloseReason::ParseError,
+        Reason::TooLarge => CloseReason::MaxPayloadExceeded,
+        _ => CloseReason::ProtocolViolation,
+    }
+}
+
+/// Closes a device, and logs why. Its session first finishes what it has begun.
 #[cold]
-fn fail(parts: &mut Parts, key: ConnKey, text: &str, reason: CloseReason) -> Handled {
-    parts
-        .connections
-        .fail(&mut parts.cx, key, format_args!("MQTT: {text}"), reason);
-    Handled::Done(0)
-}
-
-/// Returns the largest payload of a device in bytes. As in nats-server, the header counts.
-fn payload_bytes_max(parts: &Parts, key: ConnKey) -> usize {
-    let max = parts.connections[key].payload_bytes_max(&parts.cx.config.limits);
-    usize::try_from(max)
-        .unwrap_or(usize::MAX)
-        .saturating_sub(HEADERS[0].len())
-}
-
-/// Appends the subject for a message of a device.
-///
-/// # Errors
-/// Returns why the server cannot take the message, and the reason for closing the connection.
-#[inline]
-fn push_subject(
-    parts: &Parts,
-    key: ConnKey,
-    publish: &mqtt::Publish<'_>,
-    out: &mut Vec<u8>,
-) -> Result<(), (&'static str, CloseReason)> {
-    let start = out.len();
-    let text = if publish.payload.len() > payload_bytes_max(parts, key) {
-        return Err((
-            "a message exceeds max_payload",
-            CloseReason::MaxPayloadExceeded,
-        ));
-    } else if publish.qos == 2 && parts.cx.config.mqtt.rejects_qos2 {
-        "QoS 2 is switched off by reject_qos2_publish"
-    } else if topic::push_subject(out, publish.topic).is_none() {
-        "a topic has a control character"
-    } else if out.len() - start > parts.cx.config.limits.control_line_bytes_max {
-        "a topic exceeds max_control_line"
-    } else if out[start..].starts_with(RESERVED_PREFIX) {
-        "the topics below $MQTT belong to the server"
+fn fail(parts: &mut Parts, key: ConnKey, fault: Fault) -> Handled {
+    let (cx, connections) = (&mut parts.cx, &mut parts.connections);
+    let device = connections[key].device();
+    if device.session().is_some() {
+        device.activity = Activity::Idle;
+        connections.finish_session(cx, key, End::Refused(fault));
     } else {
-        return Ok(());
-    };
-    Err((text, CloseReason::ProtocolViolation))
+        connections.say_farewell(cx, key, fault.reason);
+        let text = format_args!("MQTT: {}", fault.text);
+        connections.fail(cx, key, text, close_reason(fault));
+    }
+    Handled::Done(0)
 }
 
 /// What handles the input of devices.
@@ -136,21 +107,29 @@ impl FromDevice<'_> {
 
     #[inline]
     fn handle_packet(&mut self, edge: &mut impl Edge, key: ConnKey, input: &[u8]) -> Handled {
-        const VIOLATION: CloseReason = CloseReason::ProtocolViolation;
         let parts = &mut *self.parts;
-        let is_connected = parts.connections[key].device().session().is_some();
+        let device = parts.connections[key].device();
+        let is_connected = device.session().is_some();
+        if !is_connected {
+            device.terms.version = mqtt::announced_version(input);
+        }
+        let version = device.terms.version;
         let bytes_max = match is_connected {
             true => payload_bytes_max(parts, key).saturating_add(FIELD_BYTES_MAX),
             // [MQTT-3.1.0-1]
             false if input[0] != 0x10 => {
-                return fail(parts, key, "the first packet is not CONNECT", VIOLATION);
+                return fail(
+                    parts,
+                    key,
+                    Fault::violation("the first packet is not CONNECT"),
+                );
             }
             false => FIELD_BYTES_MAX,
         };
-        let (packet, len) = match mqtt::parse(input, bytes_max) {
+        let (packet, len) = match mqtt::parse(input, version, bytes_max) {
             Ok(Parsed::Packet(packet, len)) => (packet, len),
             Ok(Parsed::Incomplete(needed)) => return Handled::Incomplete(needed),
-            Err(text) => return fail(parts, key, text, CloseReason::ParseError),
+            Err(fault) => return fail(parts, key, fault),
         };
         if let Packet::Publish(publish) = packet {
             return self.publish_for_device(edge, key, &publish, len);
@@ -163,11 +142,15 @@ impl FromDevice<'_> {
                 result = Ok(connect::handle(parts, edge, key, &connect));
             }
             Packet::UnknownVersion if !is_connected => {
-                let text = "only MQTT 3.1.1 and 3.1 are supported";
-                connect::refuse(parts, key, ConnectCode::UnknownVersion, text);
+                let text = "only MQTT 5, 3.1.1 and 3.1 are supported";
+                return fail(parts, key, Fault::new(Reason::UnknownVersion, text));
             }
             Packet::Subscribe(..) | Packet::Unsubscribe(..) if len > FIELD_BYTES_MAX => {
-                return fail(parts, key, "a packet has too many filters", VIOLATION);
+                return fail(
+                    parts,
+                    key,
+                    Fault::new(Reason::TooLarge, "a packet has too many filters"),
+                );
             }
             Packet::Subscribe(id, list) => result = filters::subscribe(parts, edge, key, id, list),
             Packet::Unsubscribe(id, list) => {
@@ -176,13 +159,28 @@ impl FromDevice<'_> {
             Packet::Acknowledgement(ack, id) => {
                 connections.change_session(cx, key, |it, around| it.acknowledge(around, ack, id));
             }
-            Packet::Ping => connections.change_session(cx, key, Session::ping),
-            Packet::Disconnect => {
-                connections
-                    .change_session(cx, key, |it, around| it.finish(around, End::Disconnected));
+            Packet::Ping => {
+                (connections[key].device().terms).set_clock(cx.now, edge.unix_ms());
+                connections.change_session(cx, key, Session::ping);
+            }
+            Packet::Disconnect {
+                keeps_will,
+                expiry_s,
+            } => {
+                let mut is_valid = true;
+                connections.change_session(cx, key, |it, around| {
+                    is_valid = it.disconnect(around, keeps_will, expiry_s);
+                });
+                if !is_valid {
+                    return fail(
+                        parts,
+                        key,
+                        Fault::violation("DISCONNECT prolongs a clean session"),
+                    );
+                }
             }
             // [MQTT-3.1.0-2]
-            _ => return fail(parts, key, "a packet is not expected", VIOLATION),
+            _ => return fail(parts, key, Fault::violation("a packet is not expected")),
         }
         parts.cx.charge_interest(&mut parts.interest);
         parts.connections.close_overfull(&mut parts.cx);
@@ -191,137 +189,4 @@ impl FromDevice<'_> {
             Err(lane) => Handled::Blocked(lane.into()),
         }
     }
-
-    /// Handles a PUBLISH, whose packet has `len` bytes.
-    #[inline]
-    fn publish_for_device(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        publish: &mqtt::Publish<'_>,
-        len: usize,
-    ) -> Handled {
-        const VERB: &[u8] = b"HPUB ";
-        let mut op = mem::take(self.op);
-        op.clear();
-        op.extend_from_slice(VERB);
-        if let Err((text, reason)) = push_subject(self.parts, key, publish, &mut op) {
-            return fail(self.parts, key, text, reason);
-        }
-        // All copies of the message must have the same subject, so they are mapped before.
-        if self.parts.connections[key].is_translated() {
-            self.imports
-                .map_in_place(self.parts, key, &mut op, VERB.len());
-        }
-        let message = DeviceMessage {
-            subject: &op[VERB.len()..],
-            payload: publish.payload,
-            qos: publish.qos,
-            is_retained: publish.is_retained,
-        };
-        self.parts.cx.quota.charge(op.len() + publish.payload.len());
-        let is_resumed = self.parts.connections[key].device().activity == Activity::Publishing;
-        let handled = if message.is_plain() && !message.subject.is_empty() || is_resumed {
-            // The plan of a resumed message has the subject that its mapping has chosen at first.
-            op.extend(message.subject.is_empty().then_some(b'_'));
-            self.publish_plain(edge, key, &mut op, (publish.payload, len))
-        } else {
-            pass_to_session(self.parts, edge, key, message, publish.id);
-            Handled::Done(len)
-        };
-        if op.capacity() <= BUFFER_BYTES_KEPT {
-            *self.op = op;
-        }
-        handled
-    }
-
-    /// Completes `op`, which ends with a subject, and handles it for a packet of `len` bytes.
-    #[inline]
-    fn publish_plain(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        op: &mut Vec<u8>,
-        (payload, len): (&[u8], usize),
-    ) -> Handled {
-        for size in [HEADERS[0].len(), HEADERS[0].len() + payload.len()] {
-            op.push(b' ');
-            push_decimal(op, size);
-        }
-        for part in [b"\r\n", HEADERS[0], payload, b"\r\n"] {
-            op.extend_from_slice(part);
-        }
-        let handled = self.publish_op(edge, key, op);
-        let connection = &mut self.parts.connections[key];
-        let has_plan = connection.has_import_plan;
-        connection.device().activity = match has_plan {
-            true => Activity::Publishing,
-            false => Activity::Idle,
-        };
-        match handled {
-            // A command that it has caused is already queued.
-            Handled::Plain(1..) | Handled::Done(1..) if connection.is_active() => {
-                Handled::Plain(len)
-            }
-            Handled::Plain(1..) | Handled::Done(1..) => Handled::Done(len),
-            unfinished => unfinished,
-        }
-    }
-
-    /// Handles `input`, which is one PUB or HPUB.
-    #[inline]
-    fn publish_op(&mut self, edge: &mut impl Edge, key: ConnKey, input: &[u8]) -> Handled {
-        let limits = &INTERNAL_LIMITS;
-        let parts = &mut *self.parts;
-        let parse_any = || match proto::parse(input, limits) {
-            Ok(proto::Parsed::Op(Op::Publish(it), len)) => Some((it, len)),
-            _ => None,
-        };
-        let Some((publish, len)) = parse_publish(input, limits).or_else(parse_any) else {
-            return fail(
-                parts,
-                key,
-                "a message is too large",
-                CloseReason::MaxPayloadExceeded,
-            );
-        };
-        let op = Operation {
-            publish,
-            len,
-            input,
-            limits,
-        };
-        let may_be_translated =
-            parts.connections[key].is_translated() || imports::is_special(publish.subject);
-        let owners = (&mut *self.imports, &mut *self.deliveries);
-        may_be_translated
-            .then(|| handle_translated(owners, parts, edge, key, op))
-            .flatten()
-            .unwrap_or_else(|| handle_publish(self.deliveries, parts, edge, key, op))
-    }
-}
-
-/// Checks the permission for a message that is not plain, and lets the session publish its copies.
-/// Its subject is empty if a mapping drops it.
-fn pass_to_session(
-    parts: &mut Parts,
-    edge: &impl Edge,
-    key: ConnKey,
-    message: DeviceMessage<'_>,
-    id: u16,
-) {
-    let (cx, connections, subject) = (&mut parts.cx, &mut parts.connections, message.subject);
-    connections[key].count_received(cx, subject, 1, message.payload.len() as u64);
-    let is_allowed = !subject.is_empty()
-        && !is_reserved_subject(subject, false)
-        && !subject.starts_with(RESERVED_PREFIX)
-        && connections[key].may_publish(subject, cx.now);
-    if !is_allowed && !subject.is_empty() {
-        connections.refuse_publish(cx, key, subject, None);
-    }
-    let payload = &message.stamped_payload(|| edge.unix_ms());
-    connections.change_session(cx, key, |session, around| match is_allowed {
-        true => session.publish(around, &DeviceMessage { payload, ..message }, id),
-        false => session.skip(around, message.qos, id),
-    });
 }

@@ -7,8 +7,19 @@ use crate::engine::deliver::server_message;
 use crate::engine::parts::Parts;
 use crate::engine::peers::Detour;
 use crate::interest::ConnKey;
-use crate::mqtt::{DeviceMessage, RESERVED_PREFIX};
-use crate::subject::{is_jetstream_command, is_reserved_subject};
+use crate::mqtt::Will;
+
+/// Applies the mappings of its account to a will. Returns it if its device may publish it.
+pub(super) fn admit(parts: &Parts, key: ConnKey, mut will: Will) -> Option<Will> {
+    let connection = &parts.connections[key];
+    let account = parts.cx.config.accounts.get(connection.account())?;
+    let mut mapped = Vec::new();
+    let random = |count: usize| connection.peer.cid as usize % count;
+    if account.map(&will.subject, random, &mut mapped) {
+        will.subject = mapped;
+    }
+    (will.has_ordinary_subject() && connection.may_always_publish(&will.subject)).then_some(will)
+}
 
 /// Publishes the will of a device that ends for `reason`, if it may still publish there.
 #[cold]
@@ -16,40 +27,18 @@ pub(crate) fn publish_will(parts: &mut Parts, edge: &impl Edge, key: ConnKey, re
     let connection = &mut parts.connections[key];
     let has_login = !matches!(
         reason,
-        CloseReason::AuthenticationFailure
-            | CloseReason::AuthenticationExpired
-            | CloseReason::Revoked
+        CloseReason::AuthenticationFailure | CloseReason::Revoked
     );
     let will = connection.device().session().and_then(|it| it.take_will());
-    let account = parts.cx.config.accounts.get(connection.account());
-    let Some((will, account)) = will.filter(|_| has_login).zip(account) else {
+    let is_allowed = |it: &Will| has_login && connection.may_publish(&it.subject, parts.cx.now);
+    let Some(will) = will.map(|it| *it).filter(is_allowed) else {
         return;
     };
-    let mut subject = Vec::new();
-    let random = |count: usize| connection.peer.cid as usize % count;
-    if !account.map(&will.subject, random, &mut subject) {
-        subject = will.subject;
-    }
-    let is_protected = is_reserved_subject(&subject, false)
-        || is_jetstream_command(&subject)
-        || subject.starts_with(RESERVED_PREFIX);
-    if subject.is_empty() || is_protected || !connection.may_publish(&subject, parts.cx.now) {
-        return;
-    }
-    let (account, message) = (
-        account.id(),
-        DeviceMessage {
-            subject: &subject,
-            payload: &will.payload,
-            qos: will.qos,
-            is_retained: will.is_retained,
-        },
-    );
-    let payload = &message.stamped_payload(|| edge.unix_ms());
-    DeviceMessage { payload, ..message }.for_each_copy(|copy| {
-        let [subject, mut plain, mut tail] = [copy.subject.concat(), Vec::new(), Vec::new()];
-        let plain = server_message(&parts.cx, (account, &subject), copy.payload, &mut plain);
-        let message = plain.with_headers(copy.headers, &mut tail);
+    let account = connection.account();
+    will.for_each_copy(edge.unix_ms(), |subject, headers, payload| {
+        let [mut plain, mut tail] = [Vec::new(), Vec::new()];
+        let plain = server_message(&parts.cx, (account, subject), payload, &mut plain);
+        let message = plain.with_headers(headers, &mut tail);
         parts
             .peers
             .postpone(&mut parts.cx, Detour::Report, &message);
