@@ -1,15 +1,16 @@
 //! Devices on the port for MQTT.
 
 mod client;
+mod cluster;
+mod failures;
 mod retained;
 mod sessions;
+mod version_5;
 mod wills;
 mod without_streams;
 
 use gnatsd_support::{Builder, Driver, Server, TIMEOUT, wait_until};
 use tempfile::TempDir;
-
-use crate::jetstream::{login, request};
 
 /// Returns a server with `keys` in an `mqtt` block on a free port, followed by `rest`.
 fn builder(driver: Driver, keys: &str, rest: &str) -> Builder {
@@ -26,11 +27,12 @@ fn start_in(folder: &TempDir, driver: Driver, keys: &str) -> Server {
 /// Waits until a stream has `count` messages.
 #[track_caller]
 fn wait_stored(server: &Server, stream: &str, count: u64) {
-    let mut client = login(server, "");
-    let subject = format!("$JS.API.STREAM.INFO.{stream}");
-    wait_until(TIMEOUT, &format!("{count} messages in {stream}"), || {
-        request(&mut client, &subject, "")["state"]["messages"] == count
-    });
+    server.wait_stream(stream, |it| it["state"]["messages"] == count);
+}
+
+#[track_caller]
+fn wait_consumers(server: &Server, stream: &str, count: u64) {
+    server.wait_stream(stream, |it| it["state"]["consumer_count"] == count);
 }
 
 /// Waits until `/connz` lists a device that was closed for `reason`.

@@ -47,6 +47,8 @@ pub(super) struct Draft {
     pub(super) websocket_position: Option<Position>,
     /// Source position of the `mqtt` block, if it has a port.
     pub(super) mqtt_position: Option<Position>,
+    /// Whether the file has such a block. This is known before any block is read.
+    pub(super) has_mqtt_port: bool,
     /// Accounts that the `leafnodes` block names, with their positions.
     pub(super) leaf_accounts: Vec<(String, Position)>,
     /// Source positions of the top-level options.

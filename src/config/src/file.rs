@@ -71,6 +71,7 @@ pub(super) fn all_errors(found: ConfErrors) -> Vec<ConfigError> {
 pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
     let mut draft = Draft {
         logins_position: logins::last_position(map),
+        has_mqtt_port: mqtt::has_port(map),
         digest: digest(map),
         ..Draft::default()
     };

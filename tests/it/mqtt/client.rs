@@ -43,6 +43,62 @@ pub(super) fn publish(topic: &str, payload: &str) -> Vec<u8> {
     packet(0x30, &[&text(topic), payload.as_bytes()].concat())
 }
 
+fn open(server: &Server) -> RawClient {
+    let address = server.wait_address("Listening for MQTT clients on ", TIMEOUT);
+    RawClient::connect_without_info(([127, 0, 0, 1], address.unwrap()).into())
+}
+
+/// Reads a packet with less than 128 bytes. Returns its first byte and its body.
+#[track_caller]
+pub(super) fn next_packet(device: &mut RawClient) -> (u8, Vec<u8>) {
+    let head = device.bytes(2);
+    assert!(head[1] < 128, "{head:x?}");
+    (head[0], device.bytes(head[1].into()))
+}
+
+/// Connects with MQTT 5 and without Clean Start. A will has its delay in seconds, is retained on
+/// `gone/<id>`, and has the id as its payload. Returns whether the session was present.
+#[track_caller]
+pub(super) fn connect_5(
+    server: &Server,
+    id: &str,
+    expiry_s: u8,
+    will_delay_s: Option<u8>,
+) -> (RawClient, bool) {
+    let flags = will_delay_s.map_or(0, |_| WILL | WILL_RETAINED);
+    let mut body = [
+        &text("MQTT")[..],
+        &[5, flags, 0, 0, 5, 17, 0, 0, 0, expiry_s],
+        &text(id),
+    ]
+    .concat();
+    if let Some(delay) = will_delay_s {
+        body.extend(
+            [
+                &[5, 24, 0, 0, 0, delay][..],
+                &text(&format!("gone/{id}")),
+                &text(id),
+            ]
+            .concat(),
+        );
+    }
+    let mut device = open(server);
+    device.send(packet(0x10, &body));
+    let (first, connack) = next_packet(&mut device);
+    assert_eq!((first, connack[1]), (0x20, 0));
+    (device, connack[0] == 1)
+}
+
+/// Subscribes with MQTT 5, and expects that the `qos` is granted.
+#[track_caller]
+pub(super) fn subscribe_5(device: &mut RawClient, filter: &str, qos: u8) {
+    device.send(packet(
+        0x82,
+        &[&[0, 7, 0][..], &text(filter), &[qos]].concat(),
+    ));
+    device.expect([0x90, 4, 0, 7, 0, qos]);
+}
+
 /// Sends CONNECT, whose payload has the `fields`.
 pub(super) fn send_connect(
     server: &Server,
@@ -50,8 +106,7 @@ pub(super) fn send_connect(
     keep_alive_s: u8,
     fields: &[&str],
 ) -> RawClient {
-    let address = server.wait_address("Listening for MQTT clients on ", TIMEOUT);
-    let mut device = RawClient::connect_without_info(([127, 0, 0, 1], address.unwrap()).into());
+    let mut device = open(server);
     let mut body = [&text("MQTT")[..], &[4, flags, 0, keep_alive_s]].concat();
     body.extend(fields.iter().flat_map(|it| text(it)));
     device.send(packet(0x10, &body));
@@ -119,13 +174,12 @@ pub(super) fn store(device: &mut RawClient, flags: u8, topic: &str, payload: &st
 /// its topic and payload with a blank between them.
 #[track_caller]
 pub(super) fn next_delivery(device: &mut RawClient) -> (u8, u16, String) {
-    let head = device.bytes(2);
-    assert!(head[0] >> 4 == 3 && head[1] < 128, "{head:x?}");
-    let body = device.bytes(head[1].into());
+    let (first, body) = next_packet(device);
+    assert_eq!(first >> 4, 3, "{body:x?}");
     let (topic, rest) = body[2..].split_at(body[1].into());
     let (id, payload) = rest.split_first_chunk().unwrap();
     let message = String::from_utf8([topic, b" ", payload].concat()).unwrap();
-    (head[0] & 0x0f, u16::from_be_bytes(*id), message)
+    (first & 0x0f, u16::from_be_bytes(*id), message)
 }
 
 /// Expects a [delivery](next_delivery), and returns its identifier.

@@ -63,9 +63,7 @@ impl AccountsDraft {
         } = account;
         let located = |(part, position)| ((spec.name.clone(), part), position);
         self.positions.extend(positions.into_iter().map(located));
-        let default = logins.default.iter_mut().map(|(_, default)| default);
-        let of_users = logins.users.iter_mut().map(|user| &mut user.permissions);
-        for permissions in default.chain(of_users).flatten() {
+        for permissions in logins.all_permissions() {
             permissions.allow_missing_lists();
         }
         logins.resolve(&spec.name, findings);

@@ -115,6 +115,13 @@ impl Logins {
         self.users_of_other_ports.extend(other.users_of_other_ports);
     }
 
+    /// Iterates over the default permissions and those of the users, before they are resolved.
+    pub(crate) fn all_permissions(&mut self) -> impl Iterator<Item = &mut Permissions> {
+        let default = self.default.iter_mut().map(|(_, default)| default);
+        let of_users = self.users.iter_mut().map(|user| &mut user.permissions);
+        default.chain(of_users).flatten()
+    }
+
     /// Finalizes the user list of `account`, applying the default permissions to users that have
     /// none.
     pub(crate) fn resolve(&mut self, account: &str, findings: &mut Findings) {

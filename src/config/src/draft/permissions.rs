@@ -21,6 +21,8 @@ pub(crate) struct Permissions {
     missing: Vec<&'static str>,
     /// Keys (`publish` or `subscribe`) that allow everything despite having an empty `allow` list.
     allow_all: Vec<&'static str>,
+    /// Missing keys that allow everything only because the file has a port for MQTT.
+    opened: Vec<&'static str>,
 }
 
 impl Permissions {
@@ -38,6 +40,14 @@ impl Permissions {
         }
     }
 
+    /// Applies that rule to a file with a port for MQTT, which gnatsd 1.2.0 does not have either.
+    /// Its author may rely on the other rule, so this causes a warning.
+    pub(crate) fn allow_missing_lists_for_mqtt(&mut self) {
+        self.opened = self.deny_all.clone();
+        self.allow_missing_lists();
+        self.opened.retain(|key| !self.deny_all.contains(key));
+    }
+
     /// Warns about missing or empty subject lists, which may not have the intended effect. `owner`
     /// describes whose permissions they are, such as `user "joe"`.
     pub(crate) fn warn(&self, owner: &str, findings: &mut Findings) {
@@ -52,6 +62,14 @@ impl Permissions {
                 "permissions of {owner} name no subject to {}, which denies every one; to allow all add: {}",
                 verbs.join(" or "),
                 lines.join(", "),
+            );
+            findings.warn(&self.position, &text);
+        }
+        for key in &self.opened {
+            let text = format!(
+                "permissions of {owner} name no subject to {}, which allows every one in a file with a port for \
+                 MQTT; to deny all add: {key}: []",
+                verb(key)
             );
             findings.warn(&self.position, &text);
         }
@@ -140,6 +158,7 @@ impl PermissionsDraft {
             deny_all: Vec::new(),
             missing: Vec::new(),
             allow_all: Vec::new(),
+            opened: Vec::new(),
         };
         let answers = self.responses.is_some();
         // `allow_responses` alone does not limit subscriptions. Source: nats-server 2.x.

@@ -7,7 +7,7 @@ use gnatsd_core::mqtt::MqttConfig;
 
 use super::{logins, port_logins, tls};
 use crate::block::{self, Change, Effect, Opt};
-use crate::conf::Entry;
+use crate::conf::{Entry, Map};
 use crate::draft::Draft;
 use crate::entries::{self, STRICT};
 use crate::error::{ConfigError, Reason};
@@ -353,6 +353,15 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     }
     draft.options.mqtt = Some(mqtt);
     draft.mqtt_position = Some(entry.key_position.clone());
+}
+
+/// Returns whether a file has a valid `mqtt` block with a port.
+pub(crate) fn has_port(file: &Map) -> bool {
+    let (mut draft, mut findings) = (Draft::default(), Findings::default());
+    for entry in file.iter().filter(|it| it.key.eq_ignore_ascii_case("mqtt")) {
+        read_block(&mut draft, entry, &mut findings);
+    }
+    draft.options.mqtt.is_some()
 }
 
 /// Returns an error if the logins of the block do not fit the server's list of users.

@@ -125,7 +125,7 @@ impl<'a> Answer<'a> {
         }
     }
 
-    fn parse(headers: &[u8], payload: &'a [u8]) -> Self {
+    pub(super) fn parse(headers: &[u8], payload: &'a [u8]) -> Self {
         if !payload.is_empty() {
             let unknown = |_| Answer::failed(Error::status(500, "the answer is not understood"));
             return serde_json::from_slice(payload).unwrap_or_else(unknown);
@@ -223,6 +223,10 @@ impl Api {
 
     pub(super) fn inbox(&self) -> &str {
         &self.inbox
+    }
+
+    pub(super) fn has_peers(&self) -> bool {
+        self.has_peers
     }
 
     pub(super) fn is_remote(&self) -> bool {
@@ -343,7 +347,8 @@ impl Api {
         let number = self.first + self.requests.len() as u64;
         let start = self.commands.len();
         self.write(message, Some(number));
-        let may_repeat = self.has_peers && (ask.is_stored() || matches!(ask, Ask::Settle(_)));
+        let may_repeat = self.has_peers
+            && (ask.is_stored() || matches!(ask, Ask::Settle(_, true) | Ask::Leave(_)));
         let copy = Box::from(if may_repeat {
             &self.commands[start..]
         } else {
@@ -439,7 +444,9 @@ impl Api {
         let number = str::from_utf8(number).ok()?.parse().ok()?;
         let request = self.slot(number)?.as_mut()?;
         let (is_stored, answer) = (request.ask.is_stored(), Answer::parse(headers, payload));
-        if !request.copy.is_empty() && answer.error.iter().any(|it| it.is_status(503)) {
+        let is_harmless = matches!(request.ask, Ask::Leave(_));
+        let is_untaken = |it: &Error| it.is_status(503) || is_harmless && it.code == 503;
+        if !request.copy.is_empty() && answer.error.as_ref().is_some_and(is_untaken) {
             let is_first = mem::replace(&mut request.attempt, Attempt::Due) == Attempt::First;
             self.retries += usize::from(is_first);
             self.retry_at = self.retry_at.min(now + RETRY_PAUSE);

@@ -68,8 +68,11 @@ pub(super) enum Ask {
     DeleteHeld(u64),
     /// A marker is stored for the delivery with this identifier.
     Mark(u16),
-    /// A consumer takes the acknowledgement of the delivery with this identifier.
-    Settle(u16),
+    /// A consumer takes the acknowledgement of the delivery with this identifier. The flag says
+    /// whether the session still has that consumer.
+    Settle(u16, bool),
+    /// The timer takes what DISCONNECT has changed. This many further attempts are left.
+    Leave(u8),
     /// The first retained message for a subject is read.
     First(Box<Read>),
     /// The consumer for the other ones is created, or asked for some.

@@ -66,6 +66,8 @@ pub(super) fn subscribe(
             continue;
         };
         options.qos = options.qos.min(match control.has_streams() {
+            // A consumer cannot choose the members that may have a topic, but a queue group can.
+            true if filter.queue().is_some() && around.denies_part_of(filter) => 0,
             // Another member would get a message with QoS 2 again.
             true if around.config.downgrades_qos2 || filter.queue().is_some() => 1,
             true => 2,

@@ -357,6 +357,10 @@ impl Control {
     ) -> Result<(), End> {
         answer.check("read the session", &[code::NO_MESSAGE])?;
         let Some(found) = &answer.message else {
+            if !self.record.is_clean {
+                // An expired session can have left a message, which would pass for a new one.
+                self.plan([Step::PurgeHeld, Step::Wait]);
+            }
             self.begin(api, around);
             return Ok(());
         };

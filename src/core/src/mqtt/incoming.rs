@@ -164,17 +164,18 @@ impl Incoming {
         }
     }
 
-    /// Takes a PUBLISH that is allowed, in an account with streams.
+    /// Takes a PUBLISH that is allowed, in an account with streams. With QoS 2, it is held unless
+    /// it must go `at_once`.
     pub(super) fn publish(
         &mut self,
         (api, around): (&mut Api, &mut Surroundings<'_>),
         message: &DeviceMessage<'_>,
         id: u16,
-        is_clean: bool,
+        at_once: bool,
     ) {
         let number = self.next_number();
         let requests = match message.qos {
-            2 if !is_clean => {
+            2 if !at_once => {
                 let start = format!("Nmqtt-Pub:2{:x}\r\nNmqtt-Subject:", message.flags());
                 let own = [start.as_bytes(), message.subject].concat();
                 let (subject, lines) = (api.names.held(id), message.stored_lines([&own, LINE_END]));

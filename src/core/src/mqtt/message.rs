@@ -107,7 +107,8 @@ impl DeviceMessage<'_> {
             stream: None,
             subject: [b"", b"", self.subject],
             reply: self.reply,
-            lines: &lines[..3],
+            // An answer that has copied all headers is recognized by the response topic among them.
+            lines: &lines[..if self.reply == self.subject { 3 } else { 6 }],
             payload: self.payload,
         };
         emit(direct);

@@ -43,7 +43,7 @@ pub(super) struct Receipt<'a> {
     subject: &'a [u8],
     stream: &'a [u8],
     consumer: &'a [u8],
-    deliveries: u64,
+    pub(super) deliveries: u64,
     sequence: u64,
     /// Number of the consumer's messages behind this one.
     pub(super) left: u64,
@@ -74,16 +74,19 @@ impl<'a> Receipt<'a> {
         self.consumer.starts_with(SHARED_PREFIX.as_bytes())
     }
 
-    /// Lets another member of a shared filter have the message. If none takes it, it goes round
-    /// slowly.
+    /// Lets any member of a shared filter have the message.
     pub(super) fn give_back(&self, api: &mut Api) {
-        let delay = [&b""[..], br#" {"delay":2000000000}"#][usize::from(self.deliveries > 10)];
         if self.is_shared() {
-            api.publish(&MessageCopy::new(
-                self.subject,
-                &[],
-                &[b"-NAK", delay].concat(),
-            ));
+            api.publish(&MessageCopy::new(self.subject, &[], b"-NAK"));
+        }
+    }
+
+    /// Does that for a device that would refuse it again. If all do, it goes round slowly.
+    pub(super) fn pass_on(&self, api: &mut Api) {
+        const LATER: &[u8] = br#"-NAK {"delay":2000000000}"#;
+        match self.is_shared() && self.deliveries > 10 {
+            true => api.publish(&MessageCopy::new(self.subject, &[], LATER)),
+            false => self.give_back(api),
         }
     }
 
@@ -129,6 +132,8 @@ struct Open {
     marker: Box<[u8]>,
     /// Whether this connection has sent a marker to its stream.
     is_marked: bool,
+    /// Whether its filter has gone.
+    is_orphan: bool,
 }
 
 /// A [`Delivery`] that cannot be sent yet.
@@ -252,7 +257,7 @@ impl Outgoing {
             self.overflow = Overflow::Draining;
         }
         if self.overflow != Overflow::None {
-            delivery.receipt.give_back(api);
+            delivery.receipt.pass_on(api);
         } else if self.waiting_origins.insert(delivery.receipt.origin()) {
             self.shared_waiting += usize::from(delivery.receipt.is_shared());
             let waiting = Waiting {
@@ -360,6 +365,10 @@ impl Outgoing {
         self.overflow = Overflow::None;
     }
 
+    pub(super) fn has_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     pub(super) fn has_shared_waiting(&self) -> bool {
         self.shared_waiting > 0 || self.overflow == Overflow::Draining
     }
@@ -382,10 +391,21 @@ impl Outgoing {
         });
     }
 
-    /// Stores markers for the deliveries with QoS 2 that have none yet.
-    pub(super) fn mark_all(&mut self, (api, around): (&mut Api, &Surroundings<'_>)) {
-        for (id, open) in self.open.iter_mut().filter(|_| self.has_markers) {
-            if open.stage == Stage::Sent(2) {
+    /// Stores markers for the deliveries with QoS 2 that no consumer can repeat any longer, because
+    /// their filter has gone. [MQTT-3.10.4-3]
+    pub(super) fn mark_orphans(
+        &mut self,
+        (api, around): (&mut Api, &Surroundings<'_>),
+        record: &Record,
+    ) {
+        let is_gone = |it: Receipt<'_>| !record.has_consumer(it.consumer);
+        for (id, open) in self
+            .open
+            .iter_mut()
+            .filter(|it| it.1.stage != Stage::Sent(1))
+        {
+            open.is_orphan = Receipt::parse(&open.receipt).is_some_and(is_gone);
+            if open.is_orphan && open.stage == Stage::Sent(2) && self.has_markers {
                 open.mark((api, around), *id);
             }
         }
@@ -463,6 +483,7 @@ impl Outgoing {
         match open.stage {
             // PUBREC is still to come.
             Stage::Sent(_) | Stage::Settling => {}
+            Stage::Released if around.is_v5() => {}
             Stage::Released => open.release(around, id),
             _ if marker.deliveries > MARKER_DELIVERIES_MAX => {
                 acknowledge(api, &open.receipt);
@@ -503,6 +524,7 @@ impl Open {
             receipt: receipt.map_or_else(Box::default, |it| it.subject.into()),
             marker: Box::default(),
             is_marked: false,
+            is_orphan: false,
         }
     }
 
@@ -530,7 +552,7 @@ impl Open {
         self.stage = Stage::Settling;
         api.request(
             around,
-            Ask::Settle(id),
+            Ask::Settle(id, !self.is_orphan),
             &MessageCopy::new(&self.receipt, &[], b""),
         );
     }

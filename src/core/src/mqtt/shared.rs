@@ -29,11 +29,19 @@ impl Membership {
         }
     }
 
+    /// Notes whether deliveries wait, and whether the device owes something.
     #[inline]
-    pub(super) fn follow(&mut self, now: Time, is_full: bool) {
+    pub(super) fn follow(
+        &mut self,
+        api: &mut Api,
+        now: Time,
+        record: &Record,
+        (is_full, is_behind): (bool, bool),
+    ) {
         match (*self, is_full) {
             (Membership::Active, true) => *self = Membership::Full(now + PATIENCE),
             (Membership::Full(_), false) => *self = Membership::Active,
+            (Membership::Away, _) if !is_behind => self.note_progress(api, record),
             _ => {}
         }
     }

@@ -46,6 +46,12 @@ impl Surroundings<'_> {
         !is_hidden(filter.pattern(), subject) && self.may_subscribe(filter, subject)
     }
 
+    /// Returns whether a deny list keeps some of its topics from a filter.
+    pub(super) fn denies_part_of(&self, filter: &Filter) -> bool {
+        let denies = |it: &Permissions| it.filter_for(filter.pattern(), filter.queue()).is_some();
+        self.permissions.is_some_and(denies)
+    }
+
     /// Returns whether the permissions let a filter have `subject`.
     pub(super) fn may_subscribe(&self, filter: &Filter, subject: &[u8]) -> bool {
         (self.permissions).is_none_or(|it| it.may_subscribe(subject, filter.queue()))

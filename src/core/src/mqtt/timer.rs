@@ -13,8 +13,9 @@ use std::collections::BTreeMap;
 use data_encoding::BASE64;
 use serde_json::{Value, json};
 
-use super::api::decode;
-use super::names::{Names, Stream};
+use super::api::{Answer, code, decode};
+use super::headers::{self, FROM};
+use super::names::{Names, Stream, is_token};
 use super::record::{Consumer, Record};
 use super::will::Will;
 use crate::link::dead_letter::WILL_KEY;
@@ -133,9 +134,17 @@ impl<'a> Timer<'a> {
         own.eq(wanted)
     }
 
+    /// Returns whether it has a will, which may be invalid.
+    pub fn has_will(self) -> bool {
+        self.0.contains_key(DELAY_KEY)
+    }
+
     /// Returns the will, if it has a valid one.
     pub fn will(self) -> Option<Will> {
-        Will::decode(self.0.get(WILL_KEY)?, &decode(self.0.get(MESSAGE_KEY)?))
+        let mut will = Will::decode(self.0.get(WILL_KEY)?, &decode(self.0.get(MESSAGE_KEY)?))?;
+        let hash = self.record().rsplit('.').next().filter(|it| is_token(it))?;
+        headers::push_line(&mut will.lines, FROM, |it| it.extend(hash.bytes()));
+        Some(will)
     }
 
     /// Returns the metadata for a device that is absent `since` a time, or is connected.
@@ -154,22 +163,20 @@ impl<'a> Timer<'a> {
     }
 }
 
-/// Returns the subjects and bodies of the requests that delete what a session has in the other
-/// streams. Returns `None` unless `record` is that of the `timer` with this name. A nats-server
-/// drops the name when the device connects to it.
-pub fn removal_requests(record: &[u8], timer: &str) -> Option<Vec<(String, String)>> {
-    let (record, id) = Record::parse(record)?;
+/// Returns the streams and names of the other consumers of a session. Returns `None` unless
+/// `record` is that of the `timer` with this name. A nats-server drops the name when the device
+/// connects to it.
+pub fn other_consumers(record: &[u8], timer: &str) -> Option<Vec<(&'static str, String)>> {
+    let (record, _) = Record::parse(record)?;
     record.timer.as_ref().filter(|it| *it.name == *timer)?;
-    let delete = |(stream, name): (Stream, &str)| {
-        let subject = format!("$JS.API.CONSUMER.DELETE.{}.{name}", stream.name());
-        (subject, String::new())
-    };
     let others = record.own_consumers().filter(|it| it.0 != Stream::Sessions);
-    let purge = (
-        format!("$JS.API.STREAM.PURGE.{}", Stream::Held.name()),
-        json!({"filter": Names::new(&id, "").held_by_nats_server("*")}).to_string(),
-    );
-    Some(others.map(delete).chain([purge]).collect())
+    Some(others.map(|it| (it.0.name(), it.1.to_owned())).collect())
+}
+
+/// Returns whether the answer to `CONSUMER.DELETE` says that the consumer is gone.
+pub fn confirms_deletion(answer: &[u8]) -> bool {
+    let gone = [code::NO_CONSUMER, code::NO_STREAM];
+    !answer.is_empty() && Answer::parse(b"", answer).check("", &gone).is_ok()
 }
 
 #[cfg(test)]
@@ -191,7 +198,7 @@ mod tests {
                 (None, Some(due_at))
             );
             assert_eq!(Timer(&absent).has_expired(due_at), expiry_s == 2);
-            assert_eq!(Timer(&absent).will(), Some(will.clone()));
+            assert_eq!(Timer(&absent).will().unwrap().encode(), will.encode());
             assert!(Timer(&set).is_set_to(&set) && !Timer(&absent).is_set_to(&set));
             let rest = Timer(&absent).without_will();
             assert_eq!(Timer(&rest).is_needed(), expiry_s != NEVER);

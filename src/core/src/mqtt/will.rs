@@ -16,6 +16,8 @@ pub struct Will {
     payload: Vec<u8>,
     qos: u8,
     is_retained: bool,
+    /// Further header lines.
+    pub(super) lines: Vec<u8>,
 }
 
 impl Will {
@@ -26,6 +28,7 @@ impl Will {
             payload: will.payload.to_vec(),
             qos: will.qos,
             is_retained: will.is_retained,
+            lines: Vec::new(),
         }
     }
 
@@ -70,13 +73,14 @@ impl Will {
             payload: payload.to_vec(),
             qos: flags >> 1,
             is_retained: flags & 1 == 1,
+            lines: Vec::new(),
         };
         will.has_ordinary_subject().then_some(will)
     }
 
-    /// Passes the subject, the headers and the payload of each copy to `emit`.
-    pub fn for_each_copy(&self, unix_ms: u64, mut emit: impl FnMut(&[u8], &[u8], &[u8])) {
-        let (mut lines, mut reply) = (Vec::new(), Vec::new());
+    /// Passes the will as a message to `publish`.
+    pub(super) fn with_message(&self, unix_ms: u64, publish: impl FnOnce(&DeviceMessage<'_>)) {
+        let (mut lines, mut reply) = (self.lines.clone(), Vec::new());
         headers::push_lines(&mut lines, self.properties(), || unix_ms);
         headers::push_reply(&mut reply, self.properties());
         // As a reply subject, it would get answers that no permission has been checked for.
@@ -92,9 +96,16 @@ impl Will {
             is_retained: self.is_retained,
         };
         let payload = &message.stamped_payload(|| unix_ms);
-        DeviceMessage { payload, ..message }.for_each_copy(|copy| {
-            let headers = [START, &copy.lines.concat(), LINE_END].concat();
-            emit(&copy.subject.concat(), &headers, copy.payload);
+        publish(&DeviceMessage { payload, ..message });
+    }
+
+    /// Passes the subject, the headers and the payload of each copy to `emit`.
+    pub fn for_each_copy(&self, unix_ms: u64, mut emit: impl FnMut(&[u8], &[u8], &[u8])) {
+        self.with_message(unix_ms, |message| {
+            message.for_each_copy(|copy| {
+                let headers = [START, &copy.lines.concat(), LINE_END].concat();
+                emit(&copy.subject.concat(), &headers, copy.payload);
+            });
         });
     }
 }

@@ -427,7 +427,7 @@ impl ConsumerCalls<'_> {
 
     /// Deletes a consumer that exists, with the messages that only it has needed.
     pub(super) async fn delete(&mut self, id: ConsumerId) -> Result<(), Fault> {
-        self.publish_will(id);
+        Box::pin(self.end_timer(id)).await?;
         let consumer = self.remove(id);
         if consumer.has_dead_messages() {
             let name = Printable(consumer.config().name.as_bytes());

@@ -49,6 +49,7 @@ impl Fanout<'_> {
             connection.call_session(self.cx, &mut out, |it, around| it.receive(around, &arrival));
             return self.end_call(key, out, payload.len());
         }
+        let has_permits = (connection.permissions()).is_some_and(|it| it.responses().is_some());
         let device = connection.device();
         let terms = device.terms;
         let Some(session) = device
@@ -70,12 +71,21 @@ impl Fanout<'_> {
             filter_id: 0,
         };
         let is_published_here = is_own_account && !message.is_imported && stored.is_none();
-        let Some((head, id)) = session.direct_head(sub.sid(), &copy, is_published_here) else {
+        let found = session.direct_head(sub.sid(), &copy, is_published_here);
+        let is_paused = session.is_paused();
+        // Also if the stored copy is delivered, because only this one has a checked reply subject.
+        if has_permits && !copy.reply.is_empty() {
+            self.watch(own);
+        }
+        let Some((head, id)) = found else {
             return true;
         };
         copy.filter_id = id;
-        if session.is_paused() {
-            let mut out = mem::take(&mut self.cx.device_packets);
+        if is_paused {
+            let (connection, mut out) = (
+                &mut self.connections[key],
+                mem::take(&mut self.cx.device_packets),
+            );
             connection.call_session(self.cx, &mut out, |it, around| it.keep(around, head, &copy));
             return self.end_call(key, out, payload.len());
         }

@@ -506,12 +506,10 @@ impl Engine {
             cx, connections, ..
         } = &mut self.parts;
         connections.finish_session(cx, key, End::Disconnected);
-        if (connections[key].device().session()).is_some_and(|it| it.end().is_none()) {
-            return false;
-        }
-        // What cannot be sent now goes after its `inactive_threshold`.
+        // The device is queued, so a command that must wait does that at its next attempt.
         let _ = self.for_device().run_last_commands(edge, key);
-        true
+        let session = self.parts.connections[key].device().session();
+        session.is_none_or(|it| it.end().is_some())
     }
 
     /// Handles the operation of another server at the start of `input`.

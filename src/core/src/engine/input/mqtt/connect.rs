@@ -86,8 +86,9 @@ fn begin_session(
     let mut terms = Terms::new(connect);
     terms.set_clock(cx.now, edge.unix_ms());
     connection.device().terms = terms;
+    let (cid, account_id) = (connection.peer.cid, connection.account());
     let start = Start {
-        client_id: &connection.device().client_id().to_owned(),
+        client_id: connection.device().client_id(),
         is_fresh: connect.is_clean,
         expiry_s: match connect.version {
             Version::V3 if !connect.is_clean => timer::NEVER,
@@ -97,12 +98,10 @@ fn begin_session(
         offer,
         account: account.map_or("", |it| it.name()),
         server_id: &cx.config.info.server_id,
-        cid: connection.peer.cid,
+        cid,
         has_leaves: cx.config.leaves.is_some(),
         has_routes: cx.config.cluster.is_some(),
-        knows_streams: cx
-            .accounts_with_mqtt_streams
-            .contains(&connection.account()),
+        knows_streams: cx.accounts_with_mqtt_streams.contains(&account_id),
     };
     let session = Session::new(
         start,

@@ -49,8 +49,7 @@ fn close_reason(fault: Fault) -> CloseReason {
 fn fail(parts: &mut Parts, key: ConnKey, fault: Fault) -> Handled {
     let (cx, connections) = (&mut parts.cx, &mut parts.connections);
     let device = connections[key].device();
-    if device.session().is_some() {
-        device.activity = Activity::Idle;
+    if device.session().is_some() && device.activity == Activity::Idle {
         connections.finish_session(cx, key, End::Refused(fault));
     } else {
         connections.say_farewell(cx, key, fault.reason);

@@ -1,5 +1,5 @@
-//! Publishes the wills of devices. Nothing is left that could wait for an answer, so the streams
-//! confirm none, and no service import applies.
+//! Publishes the wills of devices whose sessions could not do that. Nothing is left that could wait
+//! for an answer, so the streams confirm none, and no service import applies.
 
 use crate::client::CloseReason;
 use crate::engine::Edge;

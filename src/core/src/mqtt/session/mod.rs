@@ -1,35 +1,40 @@
 //! The session of a connected device, which passes each input to the part that owns it.
 
+mod arrivals;
+mod ending;
+
 use std::mem;
 use std::time::Duration;
 
 use serde_json::Value;
 
+pub(crate) use self::arrivals::Arrival;
 use super::api::{Answer, Api, code};
 use super::ask::{Ask, Step};
 use super::changes::{self, Asked};
 use super::claim::Claimant;
 use super::control::Control;
-use super::filter::{ANSWERS_SID, Purpose};
-use super::headers::{self, FROM, RETAIN};
+use super::filter::ANSWERS_SID;
+use super::headers::{self, FROM};
 use super::incoming::{Incoming, Reply, reply_to};
-use super::message::{CERTIFICATES, DeviceMessage};
-use super::names::{Names, Stream, hash, header};
-use super::outgoing::{Delivery, Outgoing, Receipt};
-use super::packets::{Packets, Publication};
-use super::record::{CLEAN_THRESHOLD, Extras, Owner};
+use super::message::DeviceMessage;
+use super::names::{Names, Stream, hash};
+use super::outgoing::Outgoing;
+use super::packets::Packets;
+use super::record::{CLEAN_THRESHOLD, Owner};
 use super::retained::Retained;
 use super::shared::Membership;
 use super::surroundings::{End, Surroundings};
 use super::timer::Wishes;
 use super::will::Will;
-use crate::proto::mqtt::write::{self, Head};
-use crate::proto::mqtt::{self, Ack, Property, Reason, Version};
+use crate::proto::mqtt::{self, Ack, Property, Reason, write};
 use crate::time::Time;
 
 /// Time between two checks that the consumers still exist. One can be deleted while its device is
 /// cut off from the streams, which must not look like a quiet topic.
 const WATCH_INTERVAL: Duration = CLEAN_THRESHOLD;
+/// The same for a session with a short expiry, whose timer can end it sooner.
+const WATCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 /// What a session begins with.
 #[derive(Debug)]
@@ -49,17 +54,6 @@ pub(crate) struct Start<'a> {
     pub(crate) has_routes: bool,
     /// Whether an earlier session has found all streams of the account.
     pub(crate) knows_streams: bool,
-}
-
-/// Message for a subscription of the session itself.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrival<'a> {
-    pub(crate) sid: &'a [u8],
-    pub(crate) subject: &'a [u8],
-    /// For a message of a consumer: the subject for its acknowledgement, and that in the stream.
-    pub(crate) stored: Option<(&'a [u8], &'a [u8])>,
-    /// Headers and payload.
-    pub(crate) body: [&'a [u8]; 2],
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +87,8 @@ pub(crate) struct Session {
     next_watch: Time,
     /// Whether the session has looked for the streams, until the engine knows the result.
     has_searched: bool,
+    /// Whether the timer has still to confirm what DISCONNECT has changed.
+    is_leaving: bool,
 }
 
 impl Session {
@@ -151,6 +147,7 @@ impl Session {
             paused: None,
             next_watch: Time::NEVER,
             has_searched: !start.knows_streams,
+            is_leaving: false,
         }
     }
 
@@ -182,21 +179,8 @@ impl Session {
             || match self.phase {
                 Phase::Starting(_) => false,
                 Phase::Connected => self.has_searched,
-                Phase::Ending(_) => self.incoming.is_idle(),
+                Phase::Ending(_) => self.end().is_some(),
             }
-    }
-
-    fn is_ending(&self) -> bool {
-        matches!(self.phase, Phase::Ending(_))
-    }
-
-    /// Returns why the connection must end now, if it must.
-    #[inline]
-    pub(crate) fn end(&self) -> Option<&End> {
-        match &self.phase {
-            Phase::Ending(end) if self.incoming.is_idle() => Some(end),
-            _ => None,
-        }
     }
 
     pub(crate) fn take_warning(&mut self) -> Option<Box<End>> {
@@ -206,11 +190,6 @@ impl Session {
     /// Returns whether CONNECT has no answer yet.
     pub(crate) fn is_starting(&self) -> bool {
         matches!(self.phase, Phase::Starting(_))
-    }
-
-    /// Takes the will of a device that has got its CONNACK, unless the timer has it.
-    pub(crate) fn take_will(&mut self) -> Option<Box<Will>> {
-        self.will.take().filter(|_| !self.is_starting())
     }
 
     /// Appends the header line by which the filters with No Local know the device's own messages.
@@ -242,67 +221,6 @@ impl Session {
         }
     }
 
-    /// Takes a DISCONNECT. Returns `false` if it asks for an expiry that CONNECT has ruled out.
-    /// [MQTT5-3.14.2-2]
-    pub(crate) fn disconnect(
-        &mut self,
-        around: &mut Surroundings<'_>,
-        keeps_will: bool,
-        expiry_s: Option<u32>,
-    ) -> bool {
-        let wishes = &mut self.control.wishes;
-        let (old, new) = (wishes.expiry_s, expiry_s.unwrap_or(wishes.expiry_s));
-        if old == 0 && new > 0 {
-            return false;
-        }
-        wishes.expiry_s = new;
-        if wishes.will.take_if(|_| !keeps_will).is_some() || old != new {
-            (self.control).set_timer((&mut self.api, around), Ask::Nothing, "update");
-        }
-        self.will.take_if(|_| !keeps_will);
-        self.finish(around, End::Disconnected);
-        true
-    }
-
-    /// Appends the packet that tells the device why its connection ends, if there is one.
-    pub(crate) fn say_farewell(&self, out: &mut Vec<u8>, version: Version, reason: Reason) {
-        match self.phase {
-            Phase::Starting(_) => write::refusal(out, version, reason),
-            Phase::Connected if version == Version::V5 && reason != Reason::Success => {
-                out.extend(write::disconnect(reason));
-            }
-            _ => {}
-        }
-    }
-
-    /// Ends the session. What goes with it is deleted without a wait for the answers.
-    pub(crate) fn finish(&mut self, around: &mut Surroundings<'_>, end: End) {
-        if self.is_ending() {
-            return;
-        }
-        self.say_farewell(&mut around.out.bytes, around.terms.version, end.reason());
-        // Before MQTT 5, a takeover discards the will as in nats-server.
-        let is_delayed = |it: &Will| it.delay_s().min(self.control.wishes.expiry_s) > 0;
-        let is_replaced = |it: &Will| end == End::Replaced && (!around.is_v5() || is_delayed(it));
-        if self.is_starting() || self.will.as_deref().is_some_and(is_replaced) {
-            self.will = None;
-        }
-        self.retained.end_scan(&mut self.api, around);
-        if !self.incoming.is_idle() {
-            // The next connection must not find these subscriptions.
-            (self.control.record.owners()).for_each(|it| self.api.unsubscribe(&it.sid()));
-        }
-        self.outgoing.give_back(&mut self.api, true);
-        if self.control.record.is_clean {
-            for (stream, name) in self.control.record.own_consumers() {
-                let request = ("DELETE", stream, name);
-                (self.api).call_consumer(around, Ask::Nothing, request, &Value::Null);
-            }
-        }
-        self.incoming.stop_replies();
-        self.phase = Phase::Ending(end);
-    }
-
     /// Does all that no longer needs to wait. It must follow each call that changes something.
     pub(crate) fn advance(&mut self, around: &mut Surroundings<'_>) {
         while !self.is_ending()
@@ -317,6 +235,11 @@ impl Session {
         }
         self.outgoing.has_markers = self.control.record.markers.is_some();
         (self.retained).advance((&mut self.api, &mut self.outgoing, around));
+        let state = (
+            self.outgoing.has_shared_waiting(),
+            self.is_paused() || self.outgoing.has_open(),
+        );
+        (self.membership).follow(&mut self.api, around.now, &self.control.record, state);
         if self.is_paused() {
             return;
         }
@@ -333,8 +256,6 @@ impl Session {
             self.control.listen_anew(&mut self.api, owners);
             self.advance(around);
         }
-        self.membership
-            .follow(around.now, self.outgoing.has_shared_waiting());
     }
 
     fn make_step(&mut self, around: &mut Surroundings<'_>, step: &Step) {
@@ -382,7 +303,7 @@ impl Session {
         let answer = (Reason::Success, is_present);
         write::connack(&mut around.out.bytes, around.terms.version, answer, offer);
         self.phase = Phase::Connected;
-        self.next_watch = around.now + WATCH_INTERVAL;
+        self.next_watch = around.now + self.watch_interval();
     }
 
     /// Returns whether new messages must wait, because older ones or an answer come first.
@@ -400,12 +321,34 @@ impl Session {
         message: &DeviceMessage<'_>,
         id: u16,
     ) {
+        match message
+            .refusal_without_streams()
+            .filter(|_| !self.has_streams())
+        {
+            Some(reason) => self.finish(around, End::without_streams(reason)),
+            None => {
+                // A reply permit would no longer hold at PUBREL.
+                let is_reply = message.qos == 2 && !around.may_publish(message.subject);
+                self.spread(
+                    around,
+                    message,
+                    id,
+                    self.control.record.is_clean || is_reply,
+                );
+            }
+        }
+    }
+
+    /// Publishes the copies of a message. With QoS 2, it is held unless it must go `at_once`.
+    fn spread(
+        &mut self,
+        around: &mut Surroundings<'_>,
+        message: &DeviceMessage<'_>,
+        id: u16,
+        at_once: bool,
+    ) {
         if self.has_streams() {
-            let is_clean = self.control.record.is_clean;
-            self.incoming
-                .publish((&mut self.api, around), message, id, is_clean);
-        } else if let Some(reason) = message.refusal_without_streams() {
-            self.finish(around, End::without_streams(reason));
+            (self.incoming).publish((&mut self.api, around), message, id, at_once);
         } else {
             message.for_each_copy(|it| {
                 if !it.is_stored() {
@@ -452,153 +395,8 @@ impl Session {
     }
 
     pub(crate) fn unsubscribe(&mut self, around: &Surroundings<'_>, id: u16, filters: Vec<Asked>) {
-        // The consumers that go could no longer repeat these deliveries. [MQTT-3.10.4-3]
-        self.outgoing.mark_all((&mut self.api, around));
         changes::unsubscribe(&mut self.control, &mut self.api, id, filters);
-    }
-
-    /// Returns the flags and the subscription identifier with which a direct subscription delivers
-    /// a message, unless it leaves that out or to its consumer. Only a message that has been
-    /// published in this account `may_be_stored`.
-    #[inline]
-    pub(crate) fn direct_head(
-        &self,
-        sid: &[u8],
-        message: &Publication<'_>,
-        may_be_stored: bool,
-    ) -> Option<(Head, u32)> {
-        let (record, headers) = (&self.control.record, message.headers);
-        // What a stream republishes has further headers, and is not stored for devices.
-        let is_stored = may_be_stored
-            && !headers::is_plain_with_qos_0(headers)
-            && matches!(header(headers, "Nmqtt-Pub"), Some([b'1' | b'2', ..]))
-            && header(headers, "Nats-Stream").is_none();
-        let own = match Purpose::of(sid) {
-            Purpose::Direct(filter) if is_stored || record.has_extras => record.filters.get(filter),
-            _ => None,
-        };
-        let extras = own.map(|it| it.extras).unwrap_or_default();
-        if is_stored && own.is_none_or(|it| it.is_stored) {
-            return None;
-        }
-        let head = Head {
-            is_retained: self.retain_flag(extras, headers)?
-                || message.subject.starts_with(CERTIFICATES),
-            ..Head::default()
-        };
-        Some((head, extras.id))
-    }
-
-    /// Returns the retain flag of a new message for a filter, or `None` if No Local leaves it out.
-    #[inline]
-    fn retain_flag(&self, extras: Extras, headers: &[u8]) -> Option<bool> {
-        let is_own =
-            extras.is_no_local && header(headers, FROM) == Some(self.api.names.hash.as_bytes());
-        (!is_own).then(|| extras.keeps_retain_flag && header(headers, RETAIN).is_some())
-    }
-
-    /// Keeps a direct message while the session [is paused](Self::is_paused).
-    pub(crate) fn keep(
-        &mut self,
-        around: &mut Surroundings<'_>,
-        head: Head,
-        message: &Publication<'_>,
-    ) {
-        if !self.is_ending() {
-            let paused = self.paused.get_or_insert_default();
-            paused.publish((&around.terms, around.now), head, message);
-            if paused.bytes.len() > around.pending_bytes_max {
-                self.paused = None;
-                self.finish(around, End::Slow);
-            }
-        }
-    }
-
-    /// Takes a message for a subscription that is not direct.
-    pub(crate) fn receive(&mut self, around: &mut Surroundings<'_>, arrival: &Arrival<'_>) {
-        let stored = arrival
-            .stored
-            .and_then(|it| Some((Receipt::parse(it.0)?, it.1)));
-        let (api, [headers, payload]) = (&mut self.api, arrival.body);
-        match (Purpose::of(arrival.sid), stored) {
-            (Purpose::Answers, None) => {
-                if let Some((ask, answer)) = api.answer(around.now, arrival.subject, arrival.body) {
-                    self.take_answer(around, ask, &answer);
-                }
-            }
-            (_, Some((receipt, _))) if matches!(self.phase, Phase::Ending(_)) => {
-                receipt.give_back(api)
-            }
-            (Purpose::Stored(filter), Some((receipt, subject))) => {
-                self.deliver(around, filter, (receipt, subject), arrival.body);
-            }
-            (Purpose::Markers, Some((receipt, _))) => {
-                self.outgoing.take_marker((api, around), &receipt, headers);
-            }
-            (Purpose::Answers, Some((receipt, subject))) => {
-                let parts = (api, &mut self.outgoing, around);
-                self.retained
-                    .take_message(parts, &receipt, subject, arrival.body);
-            }
-            (Purpose::Claims, _)
-                if self
-                    .claimant
-                    .is_replaced(api, payload, self.control.sequence()) =>
-            {
-                self.finish(around, End::Replaced);
-            }
-            _ => {}
-        }
-    }
-
-    /// Takes the status 503 for the request with this reply subject.
-    pub(crate) fn take_silence(&mut self, around: &mut Surroundings<'_>, reply: &[u8]) {
-        let arrival = Arrival {
-            sid: ANSWERS_SID,
-            subject: reply,
-            stored: None,
-            body: [b"NATS/1.0 503\r\n\r\n", b""],
-        };
-        self.receive(around, &arrival);
-    }
-
-    /// Takes a message of the consumer of a filter.
-    fn deliver(
-        &mut self,
-        around: &mut Surroundings<'_>,
-        filter: &[u8],
-        (receipt, subject): (Receipt<'_>, &[u8]),
-        [headers, payload]: [&[u8]; 2],
-    ) {
-        let found = self.control.record.filters.get_key_value(filter);
-        let Some((filter, own)) = found.filter(|it| it.1.qos > 0) else {
-            return;
-        };
-        let subject = subject.strip_prefix(Stream::Messages.prefix().as_bytes());
-        if filter.queue().is_some() && subject.is_some_and(|it| !around.may_subscribe(filter, it)) {
-            return receipt.give_back(&mut self.api);
-        }
-        let subject = subject.filter(|it| around.may_receive(filter, it));
-        let Some((subject, is_retained)) = subject.zip(self.retain_flag(own.extras, headers))
-        else {
-            return receipt.acknowledge(&mut self.api);
-        };
-        let is_exact = own.qos == 2 && matches!(header(headers, "Nmqtt-Pub"), Some([b'2', ..]));
-        let delivery = Delivery {
-            receipt,
-            qos: 1 + u8::from(is_exact),
-            is_retained,
-            message: Publication {
-                subject,
-                reply: b"",
-                headers,
-                payload,
-                filter_id: own.extras.id,
-            },
-        };
-        let is_paused = self.is_paused();
-        self.outgoing
-            .deliver((&mut self.api, around), &delivery, is_paused);
+        (self.outgoing).mark_orphans((&mut self.api, around), &self.control.record);
     }
 
     fn take_answer(&mut self, around: &mut Surroundings<'_>, ask: Ask, answer: &Answer<'_>) {
@@ -609,7 +407,7 @@ impl Session {
             | Ask::First(_)
             | Ask::Scan
             | Ask::Pull
-            | Ask::Settle(_)
+            | Ask::Settle(..)
             | Ask::Mark(_)
                 if matches!(self.phase, Phase::Ending(_)) =>
             {
@@ -629,7 +427,7 @@ impl Session {
                 Ok(())
             }
             Ask::Mark(_) => answer.check("store the state of a delivery", &[]),
-            Ask::Settle(id) => self
+            Ask::Settle(id, _) => self
                 .outgoing
                 .settled(around, (id, answer), &self.control.record),
             Ask::First(read) => {
@@ -637,6 +435,17 @@ impl Session {
                     .take_first((api, &mut self.outgoing, around), *read, answer)
             }
             Ask::Scan | Ask::Pull => self.retained.take_status((api, around), answer),
+            Ask::Leave(retries @ 1..) if answer.error.iter().any(|it| it.is_status(504)) => {
+                return self.leave_timer(around, retries - 1);
+            }
+            Ask::Leave(_) => {
+                self.warning = answer
+                    .check("store the end of a connection", &[])
+                    .err()
+                    .map(Box::new);
+                self.is_leaving = false;
+                Ok(())
+            }
             Ask::Watch if answer.has_code(&[code::NO_CONSUMER, code::NO_STREAM]) => {
                 answer.check("find a consumer", &[])
             }
@@ -647,6 +456,14 @@ impl Session {
             self.finish(around, end);
         } else if is_rare {
             self.api.trim();
+        }
+    }
+
+    fn watch_interval(&self) -> Duration {
+        let expiry = Duration::from_secs(self.control.wishes.expiry_s.into());
+        match self.control.record.timer {
+            Some(_) if self.api.has_peers() => expiry.clamp(WATCH_INTERVAL_MIN, WATCH_INTERVAL),
+            _ => WATCH_INTERVAL,
         }
     }
 
@@ -668,7 +485,7 @@ impl Session {
             &mut self.outgoing,
         );
         if self.next_watch <= around.now {
-            self.next_watch = around.now + WATCH_INTERVAL;
+            self.next_watch = around.now + self.watch_interval();
             self.incoming.trim();
             self.outgoing.trim();
             self.api.trim();

@@ -1,0 +1,58 @@
+//! Devices on three members, of which one dies or hands over.
+
+use gnatsd_support::{Driver, Members, Server};
+
+use super::client::{
+    PUBACK, QOS_1, RETAINED, ack, connect_5, device, next_packet, publish, publish_with_id, store,
+    subscribe, subscribe_5,
+};
+use super::{wait_consumers, wait_stored};
+
+fn start(members: &Members) -> Vec<Server> {
+    let block = "mqtt { listen: '127.0.0.1:-1', stream_replicas: 3, ack_wait: '1s' }";
+    members
+        .start_with(|at, builder| builder.conf(&format!("{}\n{block}", members.conf(at, "", ""))))
+}
+
+#[test]
+fn killed_member_leaves_a_will_an_expired_session_and_its_share_of_a_group() {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let mut all = start(&members);
+    let (mut doomed, _) = connect_5(&all[0], "doomed", 3, Some(1));
+    let (mut worker, _) = connect_5(&all[1], "worker", 200, Some(1));
+    for device in [&mut doomed, &mut worker] {
+        subscribe_5(device, "$share/g/jobs", 1);
+    }
+    subscribe_5(&mut doomed, "own", 1);
+    let mut office = device(&all[2], 0, &["office"]);
+    subscribe(&mut office, "gone/+", 0, 0);
+    all[2].move_leader("$MQTT_sess", 0);
+    ('a'..='t').for_each(|it| store(&mut office, QOS_1, "jobs", &it.to_string()));
+    all[0].kill();
+
+    let mut missing = Vec::from_iter(b'a'..=b't');
+    while !missing.is_empty() {
+        let (_, body) = next_packet(&mut worker);
+        worker.send([PUBACK, 2, body[6], body[7]]);
+        missing.retain(|it| Some(it) != body.last());
+    }
+    office.expect(publish("gone/doomed", "doomed"));
+    wait_stored(&all[2], "$MQTT_sess", 1);
+    wait_consumers(&all[2], "$MQTT_msgs", 1);
+    wait_stored(&all[2], "$MQTT_rmsgs", 1);
+    assert!(!connect_5(&all[2], "doomed", 0, None).1);
+}
+
+#[test]
+fn publisher_keeps_its_connection_while_leaders_hand_over() {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let all = start(&members);
+    let mut sensor = device(&all[2], 0, &["sensor"]);
+    std::thread::scope(|scope| {
+        let moves = scope.spawn(|| [0, 1, 0, 1].map(|at| all[2].move_leader("$MQTT_rmsgs", at)));
+        while !moves.is_finished() {
+            sensor.send(publish_with_id(QOS_1 | RETAINED, 1, "temp", "21"));
+            sensor.expect(ack(PUBACK, 1));
+        }
+    });
+}
