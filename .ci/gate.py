@@ -162,7 +162,7 @@ JOBS = [
     suite("leaves-2.12", "scenarios/leafnodes/run.py --jobs 4 --only '^(messages|queues)/.*@(leaf|hub)' -- --cores 1",
           before='export NATS_NEWEST="$NATS_2_12"'),
     suite("jwt", *(f"scenarios/jwt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
-    suite("mqtt", *(f"scenarios/mqtt/run.py --only '^(v3|more)/' --jobs 4 -- {extra}" for extra in BOTH)),
+    suite("mqtt", *(f"scenarios/mqtt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     suite("accounts", "scenarios/accounts/run.py --only . --jobs 4 -- --cores 4",
           "scenarios/accounts/run.py --only ^callout/ --jobs 4 -- --cores 1"),
     suite("websocket", f"scenarios/websocket/run.py -- {BOTH[0]}"),
