@@ -2,6 +2,7 @@
 
 pub mod cluster;
 pub mod linked;
+pub mod mqtt;
 pub mod server;
 #[allow(dead_code, reason = "only the tests of the engine use all of it")]
 #[path = "../../../src/core/src/engine/tests/sockets.rs"]

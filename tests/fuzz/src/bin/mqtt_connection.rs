@@ -5,16 +5,16 @@
 //! its sockets accept only a few bytes at a time. A NATS client subscribes to everything.
 #![no_main]
 
-use bytes::BytesMut;
 use gnatsd_core::client::CloseReason;
 use gnatsd_core::engine::{EngineConfig, Limits};
 use gnatsd_core::port::PortKind;
+use gnatsd_core::proto::mqtt::{Version, announced_version};
 use gnatsd_fuzz::cut;
+use gnatsd_fuzz::mqtt::{decode_five, split_other};
 use gnatsd_fuzz::server::Server;
 use gnatsd_fuzz::strict_reader::{Seen, read_client};
 use libfuzzer_sys::fuzz_target;
-use mqute_codec::codec::PacketCodec;
-use mqute_codec::protocol::v4::Packet;
+use mqute_codec::protocol::{PacketType, v4};
 
 /// Input of the NATS client.
 const LISTENER_INPUT: &[u8] = b"CONNECT {\"verbose\":false,\"headers\":true}\r\nSUB > all\r\n";
@@ -63,13 +63,19 @@ fn exchange(pieces: &[&[u8]], room: usize, is_logged: bool) -> Effect {
 }
 
 /// Checks with a second codec that `output` consists of valid packets, and starts with CONNACK.
-fn check_packets(output: &[u8]) {
-    let mut rest = BytesMut::from(output);
+fn check_packets(output: &[u8], version: Version) {
+    let mut rest = output;
     while !rest.is_empty() {
-        let is_first = rest.len() == output.len();
-        let raw = PacketCodec::new(None, None).try_decode(&mut rest);
-        let packet = raw.and_then(Packet::decode).expect("a valid packet");
-        assert_eq!(matches!(packet, Packet::ConnAck(_)), is_first);
+        let raw = split_other(rest).expect("a complete packet");
+        let (kind, is_first) = (raw.header.packet_type(), rest.len() == output.len());
+        rest = &rest[raw.header.packet_len()..];
+        assert_eq!(kind == PacketType::ConnAck, is_first);
+        // [MQTT5-3.14.4-1]
+        assert!(kind != PacketType::Disconnect || version == Version::V5 && rest.is_empty());
+        match version {
+            Version::V3 => drop(v4::Packet::decode(raw).expect("a valid packet")),
+            Version::V5 => drop(decode_five(raw).expect("a valid packet")),
+        }
     }
 }
 
@@ -80,5 +86,5 @@ fuzz_target!(|input: &[u8]| {
     let room = 64 + usize::from(*room) * 16;
     let whole = exchange(&[bytes], usize::MAX, false);
     assert_eq!(whole, exchange(&cut(bytes, *mean), room, true));
-    check_packets(&whole.to_device);
+    check_packets(&whole.to_device, announced_version(bytes));
 });

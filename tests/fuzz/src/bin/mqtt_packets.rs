@@ -1,18 +1,23 @@
 //! Fuzz target for the packets and topics of MQTT. The crate `mqute-codec` is the second
 //! implementation.
 //!
-//! If both codecs accept a packet, all of its fields agree. If only one does, [`is_allowed`] or
-//! [`is_forbidden`] must name the place in the standard for 3.1.1 that explains it.
+//! Each input is read as MQTT 3.1.1 and as MQTT 5. If both codecs accept a packet, all of its
+//! fields agree. If only one does, [`is_allowed`] or [`is_forbidden`] must name the place in the
+//! standard that explains it. The module [`five`] has the same functions for MQTT 5.
 #![no_main]
 
-use bytes::BytesMut;
+#[path = "mqtt_packets/five.rs"]
+mod five;
+
 use gnatsd_core::proto::mqtt::{
-    Ack, Connect, ConnectCode, Filters, Packet, Parsed, Publish, parse, topic, write,
+    Ack, Connect, Fault, FilterOptions, Filters, Packet, Parsed, Properties, Publish, Reason,
+    Version, parse, topic, write,
 };
 use gnatsd_core::subject;
+use gnatsd_fuzz::mqtt::split_other;
 use libfuzzer_sys::fuzz_target;
 use mqute_codec::Error;
-use mqute_codec::codec::{Decode, Encode, PacketCodec, RawPacket};
+use mqute_codec::codec::{Decode, Encode, RawPacket};
 use mqute_codec::protocol::util::{is_valid_topic_filter, is_valid_topic_name};
 use mqute_codec::protocol::v4::{self, Packet as Other};
 use mqute_codec::protocol::{Flags, PacketType, v3};
@@ -21,11 +26,8 @@ use mqute_codec::protocol::{Flags, PacketType, v3};
 const VERSION_3: &[u8] = b"\0\x06MQIsdp\x03";
 /// Start of the fields of a CONNECT for MQTT 3.1.1.
 const VERSION_4: &[u8] = b"\0\x04MQTT\x04";
-
-/// Returns the packet at the start of `input`, with the fields not yet decoded.
-fn split_other(input: &[u8]) -> Result<RawPacket, Error> {
-    PacketCodec::new(None, None).try_decode(&mut BytesMut::from(input))
-}
+/// Start of the fields of a CONNECT for MQTT 5.
+const VERSION_5: &[u8] = b"\0\x04MQTT\x05";
 
 /// Returns whether the other codec would panic instead of refusing a packet. It does so for the
 /// identifier 0, and for a CONNECT that ends after the name of the protocol.
@@ -36,6 +38,7 @@ fn makes_other_panic(raw: &RawPacket) -> bool {
     let number = usize::from(u16::from_be_bytes(*number));
     match raw.header.packet_type() {
         PacketType::Connect => number == rest.len(),
+        PacketType::Disconnect => false,
         _ => number == 0,
     }
 }
@@ -64,8 +67,8 @@ fn head_len(input: &[u8]) -> Option<usize> {
     Some(last + 2)
 }
 
-/// Returns whether a length has more bytes than it needs. Section 2.2.3 allows that, but the other
-/// codec applies the stricter rule of MQTT 5.
+/// Returns whether a length has more bytes than it needs. Section 2.2.3 allows that. The other
+/// codec refuses it because of [MQTT5-1.5.5-1], which only binds the sender.
 fn has_padded_length(input: &[u8]) -> bool {
     head_len(input).is_some_and(|len| len > 2 && input[len - 1] == 0)
 }
@@ -74,7 +77,9 @@ fn has_padded_length(input: &[u8]) -> bool {
 fn is_allowed(ours: Packet<'_>, fields: &[u8]) -> bool {
     match ours {
         // [MQTT-3.1.2-2]: the server answers with a code.
-        Packet::UnknownVersion => !fields.starts_with(VERSION_3) && !fields.starts_with(VERSION_4),
+        Packet::UnknownVersion => ![VERSION_3, VERSION_4, VERSION_5]
+            .iter()
+            .any(|it| fields.starts_with(it)),
         // Section 3.1.3.5: a password is binary data.
         Packet::Connect(connect) => connect
             .password
@@ -126,6 +131,8 @@ fn compare_connect(ours: Connect<'_>, other: &v4::Connect) {
     let user = login.as_ref().map(|it| it.username());
     let password = login.and_then(|it| it.password());
     let expected = Connect {
+        version: Version::V3,
+        properties: Properties::default(),
         client_id: &other.client_id(),
         is_clean: other.clean_session(),
         keep_alive_s: other.keep_alive().as_secs().try_into().expect("two bytes"),
@@ -134,6 +141,7 @@ fn compare_connect(ours: Connect<'_>, other: &v4::Connect) {
             qos: will.qos.into(),
             is_retained: will.retain,
             id: 0,
+            properties: Properties::default(),
             payload: &will.payload,
         }),
         user: user.as_deref(),
@@ -148,14 +156,22 @@ fn compare_publish(ours: Publish<'_>, other: &v4::Publish) {
         qos: other.flags().qos.into(),
         is_retained: other.flags().retain,
         id: other.packet_id().unwrap_or(0),
+        properties: Properties::default(),
         payload: &other.payload(),
     };
     assert_eq!(ours, expected);
 }
 
-fn compare_filters(ours: Filters<'_>, other: impl Iterator<Item = (String, u8)>) {
-    let ours: Vec<_> = ours.map(|(it, qos)| (it.to_owned(), qos)).collect();
+fn compare_filters(ours: Filters<'_>, other: impl Iterator<Item = (String, FilterOptions)>) {
+    let ours: Vec<_> = ours.map(|it| (it.0.to_owned(), it.1)).collect();
     assert_eq!(ours, other.collect::<Vec<_>>());
+}
+
+fn with_qos(qos: u8) -> FilterOptions {
+    FilterOptions {
+        qos,
+        ..FilterOptions::default()
+    }
 }
 
 fn as_acknowledgement(other: &Other) -> Option<(Ack, u16)> {
@@ -178,38 +194,53 @@ fn compare_fields(ours: Packet<'_>, other: &Other) {
         (Packet::Subscribe(id, filters), Other::Subscribe(other)) => {
             assert_eq!(id, other.packet_id());
             let list = other.filters().into_iter();
-            compare_filters(filters, list.map(|it| (it.topic, it.qos.into())));
+            compare_filters(filters, list.map(|it| (it.topic, with_qos(it.qos.into()))));
         }
         (Packet::Unsubscribe(id, filters), Other::Unsubscribe(other)) => {
             assert_eq!(id, other.packet_id());
-            compare_filters(filters, other.filters().into_iter().map(|it| (it, 0)));
+            compare_filters(
+                filters,
+                other.filters().into_iter().map(|it| (it, with_qos(0))),
+            );
         }
-        (Packet::Ping, Other::PingReq(_)) | (Packet::Disconnect, Other::Disconnect(_)) => {}
+        (Packet::Ping, Other::PingReq(_)) => {}
+        (
+            Packet::Disconnect {
+                keeps_will: false,
+                expiry_s: None,
+            },
+            Other::Disconnect(_),
+        ) => {}
         _ => panic!("the types differ: {ours:?} and {other:?}"),
     }
 }
 
 /// Compares the results of both codecs for a packet that has arrived completely.
-fn compare_complete(ours: Result<Parsed<'_>, &str>, raw: RawPacket) {
-    let (fields, other_len) = (raw.payload.clone(), raw.header.packet_len());
+fn compare_complete(ours: Result<Parsed<'_>, Fault>, raw: RawPacket, version: Version) {
+    let fields = raw.payload.clone();
+    let ours = ours.map(|parsed| match parsed {
+        Parsed::Packet(packet, len) if len == raw.header.packet_len() => packet,
+        _ => panic!("a complete packet gives {parsed:?}"),
+    });
+    let is_five = match raw.header.packet_type() {
+        PacketType::Connect => fields.starts_with(VERSION_5),
+        _ => version == Version::V5,
+    };
+    if is_five {
+        return five::compare(ours, raw);
+    }
     match (ours, decode_other(raw)) {
-        (Ok(Parsed::Incomplete(_)), _) => panic!("a complete packet is not parsed"),
-        (Ok(Parsed::Packet(ours, len)), other) => {
-            assert_eq!(len, other_len);
-            match other {
-                Ok(other) => compare_fields(ours, &other),
-                Err(error) => assert!(is_allowed(ours, &fields), "{ours:?}: {error}"),
-            }
-        }
-        (Err(fault), Ok(other)) => assert!(is_forbidden(&other, &fields), "{other:?}: {fault}"),
+        (Ok(ours), Ok(other)) => compare_fields(ours, &other),
+        (Ok(ours), Err(error)) => assert!(is_allowed(ours, &fields), "{ours:?}: {error}"),
+        (Err(fault), Ok(other)) => assert!(is_forbidden(&other, &fields), "{other:?}: {fault:?}"),
         (Err(_), Err(_)) => {}
     }
 }
 
 /// Compares the results of both codecs for the start of `input`.
-fn compare(input: &[u8]) {
-    match (parse(input, usize::MAX), split_other(input)) {
-        (ours, Ok(raw)) => compare_complete(ours, raw),
+fn compare(input: &[u8], version: Version) {
+    match (parse(input, version, usize::MAX), split_other(input)) {
+        (ours, Ok(raw)) => compare_complete(ours, raw, version),
         (_, Err(Error::MalformedVariableByteInteger)) if has_padded_length(input) => {}
         (Ok(Parsed::Incomplete(0)), Err(_)) => assert_eq!(head_len(input), None),
         (Ok(Parsed::Incomplete(len)), Err(Error::NotEnoughBytes(missing))) => {
@@ -225,23 +256,34 @@ fn compare(input: &[u8]) {
 }
 
 /// Checks that each part of a packet asks for more, and that no byte behind it matters.
-fn check_pieces(bytes: &[u8], packet: Packet<'_>) {
+fn check_pieces(bytes: &[u8], version: Version, packet: Packet<'_>) {
     let len = bytes.len();
     let head_len = head_len(bytes).expect("a packet");
     for end in 0..len {
         let needed = if end < head_len { 0 } else { len };
-        assert_eq!(parse(&bytes[..end], len), Ok(Parsed::Incomplete(needed)));
+        assert_eq!(
+            parse(&bytes[..end], version, len),
+            Ok(Parsed::Incomplete(needed))
+        );
     }
-    assert_eq!(parse(bytes, len), Ok(Parsed::Packet(packet, len)));
-    assert!(parse(&bytes[..head_len], len - 1).is_err(), "no limit");
+    assert_eq!(parse(bytes, version, len), Ok(Parsed::Packet(packet, len)));
+    assert!(
+        parse(&bytes[..head_len], version, len - 1).is_err(),
+        "no limit"
+    );
+}
+
+/// Returns whether a receiver may refuse a text, by section 1.5.3 or section 1.5.4 of MQTT 5.
+fn has_odd_character(text: &str) -> bool {
+    let is_no_character = |code: u32| matches!(code, 0xfdd0..=0xfdef) || code & 0xfffe == 0xfffe;
+    text.contains(|it: char| it.is_control() || is_no_character(it.into()))
 }
 
 /// Checks that the subject for a topic is valid, and leads back to the topic.
 fn check_topic(name: &str) {
     let [mut literal, mut back] = [Vec::new(), Vec::new()];
     if topic::push_subject(&mut literal, name).is_none() {
-        // Section 1.5.3 lets a server refuse these.
-        assert!(name.contains(char::is_control), "{name:?} has no subject");
+        assert!(has_odd_character(name), "{name:?} has no subject");
         return;
     }
     assert!(subject::is_valid_literal(&literal), "{name:?}");
@@ -251,14 +293,14 @@ fn check_topic(name: &str) {
     assert_eq!(topic::pattern(name), Some(literal));
 }
 
-/// Returns the code in SUBACK for a filter, and checks its pattern.
-fn check_filter(filter: &str, qos: u8) -> u8 {
+/// Returns the result in SUBACK for a filter, and checks its pattern.
+fn check_filter(filter: &str, qos: u8) -> Result<u8, Reason> {
     let pattern = topic::pattern(filter);
     match &pattern {
         Some(it) => assert!(is_valid_topic_filter(filter) && subject::is_valid_subscription(it)),
         None => assert!(!is_valid_topic_filter(filter) || filter.contains(char::is_control)),
     }
-    pattern.map_or(write::REFUSED, |_| qos)
+    pattern.map(|_| qos).ok_or(Reason::InvalidFilter)
 }
 
 /// Checks that any subject of a NATS client gives a valid topic, or none.
@@ -267,6 +309,13 @@ fn check_subject(literal: &[u8]) {
     if topic::push_topic(&mut name, literal).is_some() {
         assert!(str::from_utf8(&name).is_ok_and(is_valid_topic_name));
     }
+}
+
+/// Returns the bytes that `write` appends.
+fn written_by(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut out = Vec::new();
+    write(&mut out);
+    out
 }
 
 /// Checks that the other codec reads exactly `expected` from the bytes that the server writes.
@@ -279,25 +328,23 @@ fn assert_reads(written: &[u8], expected: impl Into<Other>) {
 fn check_connacks() {
     use v4::ConnectReturnCode as Code;
     for (ours, other) in [
-        (ConnectCode::Accepted, Code::Success),
-        (
-            ConnectCode::UnknownVersion,
-            Code::UnacceptableProtocolVersion,
-        ),
-        (ConnectCode::RefusedId, Code::IdentifierRejected),
-        (ConnectCode::Unavailable, Code::ServerUnavailable),
-        (ConnectCode::NotAuthorized, Code::NotAuthorized),
+        (Reason::Success, Code::Success),
+        (Reason::UnknownVersion, Code::UnacceptableProtocolVersion),
+        (Reason::RefusedId, Code::IdentifierRejected),
+        (Reason::Unavailable, Code::ServerUnavailable),
+        (Reason::NotAuthorized, Code::NotAuthorized),
     ] {
         for has_session in [false, true] {
             let expected = v4::ConnAck::new(other, has_session);
-            assert_reads(&write::connack(ours, has_session), expected);
+            let written =
+                written_by(|it| write::connack(it, Version::V3, (ours, has_session), b""));
+            assert_reads(&written, expected);
         }
     }
 }
 
-fn check_delivery(publish: Publish<'_>) {
-    check_topic(publish.topic);
-    check_subject(publish.payload);
+/// Returns the PUBLISH that delivers a message, with its identifier and its flags.
+fn write_delivery(publish: Publish<'_>, properties: Option<&[u8]>) -> (Vec<u8>, u16, Flags) {
     let head = write::Head {
         qos: publish.qos,
         // A will has no identifier.
@@ -305,23 +352,44 @@ fn check_delivery(publish: Publish<'_>) {
         is_retained: publish.is_retained,
         is_repeated: publish.id % 2 == 1,
     };
-    let (name, payload) = (publish.topic, publish.payload);
+    let write = |out: &mut Vec<u8>, bytes_max| {
+        let start = (publish.topic.as_bytes(), properties);
+        write::publish_head(out, head, start, publish.payload.len(), bytes_max)
+    };
     let mut written = Vec::new();
-    write::publish_head(&mut written, head, name.as_bytes(), payload.len()).expect("a small size");
-    written.extend_from_slice(payload);
+    write(&mut written, usize::MAX).expect("a small size");
+    written.extend_from_slice(publish.payload);
+    let fits = |bytes_max| write(&mut Vec::new(), bytes_max).is_some();
+    assert!(
+        fits(written.len()) && !fits(written.len() - 1),
+        "a wrong limit"
+    );
     let flags = Flags {
         dup: head.is_repeated,
         qos: head.qos.try_into().expect("a QoS"),
         retain: head.is_retained,
     };
+    (written, head.id, flags)
+}
+
+fn check_delivery(publish: Publish<'_>) {
+    // An alias stands for an empty topic.
+    if publish.topic.is_empty() {
+        return;
+    }
+    check_topic(publish.topic);
+    check_subject(publish.payload);
+    five::check_delivery(publish);
+    let (written, id, flags) = write_delivery(publish, None);
     assert_reads(
         &written,
-        v4::Publish::new(name, head.id, payload.to_vec().into(), flags),
+        v4::Publish::new(publish.topic, id, publish.payload.to_vec().into(), flags),
     );
 }
 
 fn check_acknowledgement(ack: Ack, id: u16) {
-    let other = split_other(&write::ack(ack, id)).and_then(Other::decode);
+    let written = written_by(|it| write::ack(it, ack, id, Reason::Success));
+    let other = split_other(&written).and_then(Other::decode);
     assert_eq!(
         as_acknowledgement(&other.expect("a valid packet")),
         Some((ack, id))
@@ -329,29 +397,45 @@ fn check_acknowledgement(ack: Ack, id: u16) {
 }
 
 fn check_suback(id: u16, filters: Filters<'_>) {
-    let codes: Vec<u8> = filters.map(|(it, qos)| check_filter(it, qos)).collect();
-    let expected = codes.iter().map(|&it| it.try_into().expect("a code"));
-    assert_reads(&write::suback(id, &codes), v4::SubAck::new(id, expected));
+    let results = Vec::from_iter(filters.map(|(it, options)| check_filter(it, options.qos)));
+    five::check_suback(id, &results);
+    let expected = results
+        .iter()
+        .map(|it| it.unwrap_or(0x80).try_into().expect("a code"));
+    let written = written_by(|it| write::suback(it, Version::V3, id, results.iter().copied()));
+    assert_reads(&written, v4::SubAck::new(id, expected));
+}
+
+fn check_unsuback(id: u16, filters: Filters<'_>) {
+    let reasons = vec![Reason::NoSubscription; filters.count()];
+    five::check_unsuback(id, &reasons);
+    let written = written_by(|it| write::unsuback(it, Version::V3, id, &reasons));
+    assert_reads(&written, v4::UnsubAck::new(id));
 }
 
 /// Checks what the server writes because of a packet.
 fn check_answers(packet: Packet<'_>) {
     match packet {
         Packet::Connect(connect) => connect.will.into_iter().for_each(check_delivery),
-        Packet::UnknownVersion => check_connacks(),
+        Packet::UnknownVersion => {
+            check_connacks();
+            five::check_refusals();
+        }
         Packet::Publish(publish) => check_delivery(publish),
         Packet::Subscribe(id, filters) => check_suback(id, filters),
-        Packet::Unsubscribe(id, _) => assert_reads(&write::unsuback(id), v4::UnsubAck::new(id)),
+        Packet::Unsubscribe(id, filters) => check_unsuback(id, filters),
         Packet::Ping => assert_reads(write::PONG, v4::PingResp {}),
         Packet::Acknowledgement(ack, id) => check_acknowledgement(ack, id),
-        Packet::Disconnect => {}
+        Packet::Disconnect { .. } => {}
     }
 }
 
 fuzz_target!(|input: &[u8]| {
-    compare(input);
-    if let Ok(Parsed::Packet(packet, len)) = parse(input, usize::MAX) {
-        check_pieces(&input[..len], packet);
-        check_answers(packet);
+    for version in [Version::V3, Version::V5] {
+        compare(input, version);
+        if let Ok(Parsed::Packet(packet, len)) = parse(input, version, usize::MAX) {
+            check_pieces(&input[..len], version, packet);
+            check_answers(packet);
+        }
     }
 });
