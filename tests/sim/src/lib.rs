@@ -65,7 +65,7 @@ pub use corosensei::stack::DefaultStack as Stack;
 pub use coverage::Coverage;
 pub use run::{Event, Failure, Summary, run, run_each_step, run_many};
 pub use search::Search;
-pub use shared::MemberEvent;
+pub use shared::{MemberEvent, START_UNIX_MS};
 pub use shares::Shares;
 pub use world::{Moment, Options, Tally};
 

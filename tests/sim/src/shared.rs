@@ -27,6 +27,8 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Time at which a simulation starts.
 pub(crate) const START: Time = Time(1_000_000_000_000);
+/// Time of day at the start of a history in milliseconds since 1970: 2027-01-15T08:00:00Z.
+pub const START_UNIX_MS: u64 = 1_800_000_000_000;
 
 /// Control message for a shard.
 #[derive(Debug)]

@@ -20,8 +20,8 @@ pub const MILLISECOND: Nanos = 1_000_000;
 /// One second.
 pub const SECOND: Nanos = 1000 * MILLISECOND;
 
-/// Default time at the start: 2027-01-15T08:00:00Z.
-const START: Nanos = 1_800_000_000 * SECOND;
+/// Default time at the start, which the simulated shards have, too.
+const START: Nanos = gnatsd_sim::START_UNIX_MS as Nanos * MILLISECOND;
 
 /// Time that one step of the streams takes.
 const STEP_TIME: Nanos = 1000;

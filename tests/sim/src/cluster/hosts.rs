@@ -20,7 +20,7 @@ use super::plan::{Damage, Plan, Severity, Topology};
 use super::{Cluster, LONE_STEPS};
 use crate::rng::Rng;
 use crate::schedule::Actor;
-use crate::shared::{Control, MemberControl, MemberEvent, START, Shared};
+use crate::shared::{Control, HEARTBEAT, MemberControl, MemberEvent, START, Shared};
 use crate::sockets::Socket;
 use crate::users::{IN_ACCOUNT, name_in};
 use crate::world::Options;
@@ -34,6 +34,8 @@ pub struct Hosts<'a> {
     mqtt: Option<MqttConfig>,
     /// Time before which nothing can run.
     idle_until: Time,
+    /// Time of the next [heartbeat](Self::beat).
+    beat_at: Time,
     actors: Vec<Actor>,
     due: Vec<(usize, usize)>,
 }
@@ -63,6 +65,7 @@ impl<'a> Hosts<'a> {
             accounts,
             mqtt: None,
             idle_until: START,
+            beat_at: Time(u64::MAX),
             actors: Vec::new(),
             due: Vec::new(),
         }
@@ -71,6 +74,7 @@ impl<'a> Hosts<'a> {
     /// Gives the servers that start later a port for devices.
     pub fn serve_devices(&mut self, config: MqttConfig) {
         self.mqtt = Some(config);
+        self.beat_at = self.cluster.now;
     }
 
     /// Returns the time since the start.
@@ -187,6 +191,32 @@ impl<'a> Hosts<'a> {
             && !network.links.iter().any(|it| it.is_half_open())
     }
 
+    /// Returns whether two servers, which may be the same, run and can exchange data now.
+    pub fn are_linked(&self, one: usize, other: usize) -> bool {
+        let Cluster {
+            network,
+            running,
+            processes,
+            now,
+            ..
+        } = &self.cluster;
+        let runs = |host: usize| running[host].is_some_and(|it| !processes[it].is_paused(*now));
+        let mut links = (network.links.iter()).filter(|link| {
+            [one, other]
+                .iter()
+                .all(|host| link.ends.iter().any(|it| it.host == *host))
+        });
+        let working = (links.clone())
+            .filter(|it| it.is_intact() && it.ends.iter().all(|end| end.held_until <= *now));
+        runs(one)
+            && runs(other)
+            && (one == other
+                || network.passes(one, other, *now)
+                    && network.passes(other, one, *now)
+                    && working.count() == 3
+                    && !links.any(|it| it.is_half_open()))
+    }
+
     /// Opens a connection to a random shard, and returns its socket.
     fn open(&mut self, host: usize, kind: PortKind) -> usize {
         let shard = self
@@ -268,8 +298,22 @@ impl<'a> Hosts<'a> {
         std::mem::take(&mut self.shared(host).member_events)
     }
 
+    /// Wakes each first shard, as the heartbeat of a real one does. On an idle server, the timers of
+    /// sessions only learn by this that a device of another shard has gone.
+    fn beat(&mut self) {
+        self.beat_at = self.wake().now + HEARTBEAT;
+        for host in 0..self.cluster.plan.hosts.len() {
+            if self.cluster.running[host].is_some() {
+                self.shared(host).wake(0);
+            }
+        }
+    }
+
     /// Lets some shards and connections take some steps. Returns `false` if all are idle.
     pub fn work(&mut self) -> bool {
+        if self.beat_at <= self.cluster.now {
+            self.beat();
+        }
         let Hosts {
             cluster,
             actors,
@@ -307,6 +351,10 @@ impl<'a> Hosts<'a> {
 
     /// Moves the clock to the time `end` since the start, or to earlier work.
     pub fn sleep(&mut self, end: Duration) {
-        self.cluster.now = self.idle_until.min(START + end).max(self.cluster.now);
+        self.cluster.now = self
+            .idle_until
+            .min(self.beat_at)
+            .min(START + end)
+            .max(self.cluster.now);
     }
 }

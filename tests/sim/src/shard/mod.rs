@@ -31,7 +31,7 @@ use gnatsd_core::time::Time;
 
 use self::member::Member;
 use crate::history::Fault;
-use crate::shared::{Control, HEARTBEAT, Pause, Shared, Step};
+use crate::shared::{Control, HEARTBEAT, Pause, START, START_UNIX_MS, Shared, Step};
 use crate::{body, users};
 
 /// Size of the call stack of a simulated shard (thread), in bytes. The server code keeps its
@@ -465,6 +465,10 @@ impl Lanes for ShardEdge<'_> {
 impl Edge for ShardEdge<'_> {
     fn is_turn_late(&self) -> bool {
         self.is_slow && self.shared().steps.is_multiple_of(5)
+    }
+
+    fn unix_ms(&self) -> u64 {
+        START_UNIX_MS + self.shared().now.since(START).as_millis() as u64
     }
 
     fn has_more_input(&self) -> bool {

@@ -14,7 +14,10 @@ fn sessions_of_devices_keep_all_promises() {
     assert_eq!(summary.failures, []);
     for event in [
         "clusters",
+        "delayed wills",
         "demanded wills",
+        "expired sessions",
+        "full windows",
         "moved devices",
         "power failures",
         "promised deliveries",
@@ -52,6 +55,22 @@ fn second_delivery_with_qos_2_is_found() {
 #[test]
 fn lost_session_is_found() {
     assert_found(None, Some(Flaw::AsksForCleanSessions), "session present");
+}
+
+#[test]
+fn session_that_does_not_expire_is_found() {
+    assert_found(None, Some(Flaw::AsksForNoExpiry), "session present: true");
+    assert_found(None, Some(Flaw::AsksForNoExpiry), "keeps the consumer");
+}
+
+#[test]
+fn early_will_is_found() {
+    assert_found(None, Some(Flaw::AsksForNoDelay), "comes early");
+}
+
+#[test]
+fn delivery_beyond_the_receive_maximum_is_found() {
+    assert_found(None, Some(Flaw::AsksForNoLimit), "Receive Maximum");
 }
 
 #[test]

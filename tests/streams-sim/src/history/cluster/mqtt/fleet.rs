@@ -13,6 +13,8 @@ const TURNS_MAX: usize = 300_000;
 pub(super) struct Fleet<'a> {
     pub(super) world: World<'a>,
     pub(super) devices: Vec<Device>,
+    /// Number of the first devices, which do random things.
+    pub(super) actors: usize,
     pub(super) ledger: Ledger,
 }
 
@@ -20,6 +22,9 @@ impl Fleet<'_> {
     /// Lets the servers work, and perhaps the devices. If all are idle, time passes up to `end`.
     fn turn(&mut self, end: Nanos) {
         let is_busy = self.world.members.turn();
+        if !is_busy {
+            self.ledger.health.observe(&self.world.members);
+        }
         if !is_busy || self.world.random.chance(30) {
             for device in &mut self.devices {
                 device.work(&mut self.world, &mut self.ledger);
@@ -61,6 +66,12 @@ impl Fleet<'_> {
         }
     }
 
+    /// Ends the faults, and waits until the servers are healthy.
+    pub(super) fn recover(&mut self) {
+        self.world.recover();
+        self.ledger.health.begin_calm(&self.world.members);
+    }
+
     /// Describes something that the servers still owe to a device.
     pub(super) fn missing(&self) -> Option<String> {
         self.devices.iter().find_map(|it| it.missing(&self.ledger))
@@ -69,7 +80,7 @@ impl Fleet<'_> {
     /// Lets a random device do something.
     fn act(&mut self) {
         let (world, ledger) = (&mut self.world, &mut self.ledger);
-        let at = world.random.index(self.devices.len());
+        let at = world.random.index(self.actors);
         let device = &mut self.devices[at];
         let exit = world.random.pick(&[
             Exit::Disconnect,
@@ -79,9 +90,13 @@ impl Fleet<'_> {
             Exit::Abandon,
         ]);
         match world.random.below(40) {
-            0..8 => device.leave(world, exit),
+            0..2 if device.habits.can_expire() || device.habits.has_delayed_will() => {
+                let time = world.millis(&[1500, 4000, 7000]);
+                device.stay_away(world, ledger, exit, time);
+            }
+            0..8 => device.leave(world, ledger, exit),
             8..10 => device.renew_filter(world, ledger),
-            10 => device.change_session(world, exit),
+            10 => device.change_session(world, ledger, exit),
             11..15 => {
                 for member in world.members.all() {
                     world.members.hosts.move_connections(member, 2);

@@ -1,6 +1,10 @@
 //! The list of all messages that devices have published.
 
+use std::collections::BTreeMap;
+
+use super::health::Health;
 use super::packet::Content;
+use super::wills::Will;
 
 /// Position in the order of all events that devices see.
 pub(super) type Tick = u64;
@@ -23,11 +27,16 @@ pub(super) struct Entry {
     /// Whether an earlier connection has sent it in vain. That attempt has no answer, so it may
     /// take effect at any later time.
     pub(super) is_repeated: bool,
+    /// Whether it has been sent with MQTT 3.1.1, and with MQTT 5.
+    pub(super) versions: [bool; 2],
 }
 
 #[derive(Default)]
 pub(super) struct Ledger {
     pub(super) entries: Vec<Entry>,
+    /// The delayed wills by their numbers.
+    pub(super) wills: BTreeMap<usize, Will>,
+    pub(super) health: Health,
     now: Tick,
 }
 
@@ -51,6 +60,7 @@ impl Ledger {
             sent_at,
             acknowledged_at: None,
             is_repeated: false,
+            versions: [false; 2],
         });
         content
     }

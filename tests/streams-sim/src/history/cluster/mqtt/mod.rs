@@ -1,18 +1,22 @@
 //! Random histories of MQTT devices on one server or three, with the faults of a cluster.
 
+mod abandoned;
 mod connection;
 mod device;
+mod expiry;
 mod fleet;
 mod habits;
+mod health;
 mod ledger;
 mod packet;
 mod publisher;
 mod subscriber;
+mod wills;
 
 use std::time::Duration;
 
 use gnatsd_core::mqtt::MqttConfig;
-use gnatsd_streams::interface::{Mutant, Nanos};
+use gnatsd_streams::interface::{Mutant, Nanos, ReportRequest};
 use gnatsd_streams::simulated::Random;
 
 use self::device::{Device, Exit};
@@ -35,11 +39,18 @@ const PATIENCE: Nanos = 60 * SECOND;
 /// Time after which the consumers of a clean session go if their server could not delete them.
 const CLEAN_THRESHOLD: Nanos = 120 * SECOND;
 
+/// Time after which a session notices that it has expired while its server was cut off.
+const WATCH_INTERVAL: Nanos = 120 * SECOND;
+
+/// The starts of the names of the consumers of `d0` to `d3`, which are hashes of these ids.
+const HASHES: [&str; 4] = ["ARkpAaFZ", "FLbZLiJC", "jCG0dLO4", "wJgNBCH0"];
+
 /// The streams at which faults aim.
-const AIMS: [&str; 7] = [
+const AIMS: [&str; 8] = [
     MESSAGES,
     MESSAGES,
     MESSAGES,
+    "$MQTT_sess",
     "$MQTT_sess",
     "$MQTT_qos2in",
     "$MQTT_out",
@@ -74,11 +85,15 @@ pub(crate) fn run(
     });
     let client_ids = &["d0", "d1", "d2", "d3"][..random.pick(&[2, 3, 3, 4])];
     let device = |id: &&'static str| Device::new(id, Habits::random(&mut random, flaw));
-    let devices = client_ids.iter().map(device).collect();
+    let mut devices = Vec::from_iter(client_ids.iter().map(device));
+    if devices.iter().any(|it| it.habits.has_delayed_will()) {
+        devices.push(Device::new("witness", Habits::of_witness()));
+    }
     let members = Members::new(hosts, count, settings);
     let mut fleet = Fleet {
         world: World::new(members, Theme::Devices(MESSAGES), random, tally),
         devices,
+        actors: client_ids.len(),
         ledger: Ledger::default(),
     };
     begin(&mut fleet);
@@ -102,10 +117,48 @@ fn begin(fleet: &mut Fleet) {
         true => "single servers",
         false => "clusters",
     });
-    world.recover();
-    if world.random.chance(85) {
+    fleet.recover();
+    if fleet.world.random.chance(85) {
         fleet.await_none(PATIENCE, Fleet::missing);
+        absence(fleet, true);
     }
+}
+
+/// Perhaps lets a device with an expiry or a delayed will stay away from healthy servers. Before
+/// the first fault, no consumer of an earlier session is left, so all must go at the expiry.
+fn absence(fleet: &mut Fleet, is_before_faults: bool) {
+    let at = fleet.world.random.index(fleet.actors);
+    let habits = &fleet.devices[at].habits;
+    if !habits.can_expire() && !habits.has_delayed_will() || fleet.world.random.chance(30) {
+        return;
+    }
+    if !is_before_faults {
+        fleet.devices[at].leave(&mut fleet.world, &mut fleet.ledger, Exit::Close);
+        fleet.await_none(patience(fleet), Fleet::missing);
+    }
+    let (world, device) = (&mut fleet.world, &mut fleet.devices[at]);
+    let terms = device.accepted().and_then(|it| it.terms);
+    let life = terms.map(|it| Nanos::from(it.expiry_s) * SECOND);
+    let consumer = left_consumer(&world.members, at);
+    let exit = world
+        .random
+        .pick(&[Exit::Disconnect, Exit::Close, Exit::Reset]);
+    let time = world.millis(&[500, 1500, 2500, 4500, 6500, 9500]);
+    device.stay_away(world, &mut fleet.ledger, exit, time);
+    fleet.devices[(at + 1) % fleet.actors].publish(world, &mut fleet.ledger);
+    fleet.advance(time - SECOND / 10);
+    if is_before_faults && consumer.is_some() && life.is_some_and(|it| it + 3 * SECOND < time) {
+        fleet.world.count("removed sessions");
+        fleet.await_none(0, |it| left_consumer(&it.world.members, at));
+    }
+    fleet.advance(SECOND / 5);
+    fleet.await_none(patience(fleet), Fleet::missing);
+}
+
+/// Returns the time in which the servers must do all that they owe to these devices.
+fn patience(fleet: &Fleet) -> Nanos {
+    let can_expire = fleet.devices.iter().any(|it| it.habits.can_expire());
+    PATIENCE + Nanos::from(can_expire && !fleet.world.members.is_single()) * WATCH_INTERVAL
 }
 
 /// Hits a server or changes a leader while the devices are at work.
@@ -115,6 +168,7 @@ fn episode(fleet: &mut Fleet) {
     let stream = world.random.pick(&AIMS);
     world.theme = Theme::Devices(stream);
     let victim = world.victim();
+    fleet.ledger.health.end_calm(world.members.now());
     match world.random.below(8) {
         0 => {
             world.count("power failures");
@@ -127,6 +181,7 @@ fn episode(fleet: &mut Fleet) {
         }
         _ => world.strike(victim),
     }
+    fleet.ledger.health.observe(&world.members);
     fleet.burst();
     let time = fleet.world.millis(&[10, 10, 500, 4000]);
     fleet.advance(time);
@@ -142,28 +197,59 @@ fn episode(fleet: &mut Fleet) {
 fn finish(fleet: &mut Fleet) {
     fleet.world.mend();
     fleet.advance(SECOND);
-    fleet.world.recover();
+    fleet.recover();
     fleet.advance(SECOND / 10);
-    fleet.await_none(PATIENCE, Fleet::missing);
+    let patience = patience(fleet);
+    fleet.await_none(patience, Fleet::missing);
+    absence(fleet, false);
     // The sessions still work, and a healthy server publishes a will.
     let (world, ledger) = (&mut fleet.world, &mut fleet.ledger);
     fleet.devices[0].publish(world, ledger);
-    if let Some(will) = fleet.devices[1].accepted().and_then(|it| it.will) {
+    let will = fleet.devices[1].accepted().and_then(|it| it.will);
+    if let Some(will) = will.filter(|it| !ledger.wills.contains_key(it)) {
         world.count("demanded wills");
         ledger.demand_will(will);
-        fleet.devices[1].leave(world, Exit::Reset);
+        fleet.devices[1].leave(world, ledger, Exit::Reset);
     }
     fleet
         .devices
         .push(Device::new("new", Habits::of_newcomer()));
-    fleet.await_none(PATIENCE, Fleet::missing);
+    fleet.await_none(patience, Fleet::missing);
     let has_clean_filters = fleet.devices.iter().any(|it| it.has_had_clean_filters);
-    let time = PATIENCE + Nanos::from(has_clean_filters) * CLEAN_THRESHOLD;
+    let time = patience + Nanos::from(has_clean_filters) * CLEAN_THRESHOLD;
     fleet.await_none(time, |it| left_messages(&it.world.members));
-    fleet.await_none(PATIENCE, Fleet::missing);
-    fleet.await_none(PATIENCE, |it| {
+    fleet.await_none(patience, Fleet::missing);
+    fleet.await_none(patience, |it| {
         it.devices.iter().find_map(Device::missing_release)
     });
+    // A device that never returns leaves nothing behind, whatever its earlier sessions have met.
+    let (world, device) = (&mut fleet.world, &mut fleet.devices[0]);
+    let terms = device.accepted().and_then(|it| it.terms);
+    if terms.is_some_and(|it| (1..habits::NEVER).contains(&it.expiry_s)) {
+        device.stay_away(world, &mut fleet.ledger, Exit::Close, 2 * time);
+        fleet.await_none(time, |it| left_consumer(&it.world.members, 0));
+    }
+}
+
+/// Describes a consumer of the device with this index.
+fn left_consumer(members: &Members, device: usize) -> Option<String> {
+    let request = ReportRequest {
+        with_streams: true,
+        with_consumers: true,
+        ..ReportRequest::default()
+    };
+    let reports = (members.machines.iter()).filter_map(|it| Some(it.streams()?.report(&request)));
+    let mut streams = reports.flat_map(|it| it.accounts).flat_map(|it| it.streams);
+    streams.find_map(|stream| {
+        let mut consumers = stream.consumers.iter().flatten();
+        let name = &consumers
+            .find(|it| it.name.starts_with(HASHES[device]))?
+            .name;
+        Some(format!(
+            "{} keeps the consumer {name} of d{device}",
+            stream.name
+        ))
+    })
 }
 
 /// Describes a server whose replica of [`MESSAGES`] is not empty.
@@ -183,9 +269,12 @@ fn count_results(fleet: &mut Fleet) {
         world,
         devices,
         ledger,
+        ..
     } = fleet;
     let owed = devices.iter().flat_map(|it| it.subscriber.owed(ledger));
+    let unreleased = devices.iter().map(|it| it.subscriber.open_ids.len() as u64);
     for (event, count) in [
+        ("identifiers without PUBREL", unreleased.sum()),
         ("messages", ledger.entries.len() as u64),
         ("promised deliveries", owed.count() as u64),
         ("seconds", (world.members.now() / SECOND).cast_unsigned()),

@@ -1,7 +1,7 @@
 //! The part of a session that sends messages, and repeats them until they are acknowledged.
 
 use super::ledger::Ledger;
-use super::packet::{Content, Packet};
+use super::packet::{Content, Labels, Packet};
 
 /// A message without its last acknowledgement.
 #[derive(Debug)]
@@ -10,6 +10,8 @@ struct Open {
     content: Content,
     /// Whether PUBREC has arrived.
     is_released: bool,
+    /// Whether the session that has held the message may have expired.
+    is_in_doubt: bool,
 }
 
 #[derive(Debug, Default)]
@@ -31,11 +33,13 @@ impl Publisher {
             id,
             content: content.clone(),
             is_released: false,
+            is_in_doubt: false,
         }));
         Packet::Publish {
             id,
             is_duplicate: false,
             content,
+            labels: Labels::default(),
         }
     }
 
@@ -49,10 +53,18 @@ impl Publisher {
                     id: open.id,
                     is_duplicate: true,
                     content: open.content.clone(),
+                    labels: Labels::default(),
                 },
             }
         };
         self.open.iter().map(repeat).collect()
+    }
+
+    /// Gives up the promise for the messages that only the session has held.
+    pub(super) fn doubt_session(&mut self) {
+        self.open
+            .iter_mut()
+            .for_each(|it| it.is_in_doubt |= it.is_released);
     }
 
     /// Handles PUBACK, PUBREC or PUBCOMP, and returns the answer. Panics if no message awaits it.
@@ -68,7 +80,10 @@ impl Publisher {
             self.open[at].is_released = true;
             return Some(Packet::Pubrel(id));
         }
-        ledger.acknowledge(self.open.remove(at).content.number);
+        let open = self.open.remove(at);
+        if !open.is_in_doubt {
+            ledger.acknowledge(open.content.number);
+        }
         None
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ledger::{Ledger, TOPICS, Tick, matches};
-use super::packet::{Content, Packet};
+use super::packet::{Content, Labels, Packet, filter_id};
 
 /// Identifier of each SUBSCRIBE and UNSUBSCRIBE. No PUBLISH of a device reaches it.
 const REQUEST_ID: u16 = 60_000;
@@ -28,6 +28,10 @@ pub(super) struct Subscriber {
     /// The numbers of the messages that the application has got, without retained copies.
     pub(super) received: BTreeSet<usize>,
     retained: BTreeMap<&'static str, Retained>,
+    /// Each filter that the session has asked for, with whether that was with MQTT 5.
+    pub(super) versions: BTreeSet<(&'static str, bool)>,
+    /// The open identifiers whose PUBREL the servers may have lost.
+    pub(super) excused_ids: BTreeSet<u16>,
 }
 
 impl Subscriber {
@@ -39,6 +43,8 @@ impl Subscriber {
             open_ids: BTreeMap::new(),
             received: BTreeSet::new(),
             retained: BTreeMap::new(),
+            versions: BTreeSet::new(),
+            excused_ids: BTreeSet::new(),
         }
     }
 
@@ -70,6 +76,24 @@ impl Subscriber {
         }
         let packet = Packet::Unsubscribe(REQUEST_ID, filter);
         self.request.insert(packet).clone()
+    }
+
+    /// Forgets the filters, because the session may be a new one. The device then subscribes again.
+    pub(super) fn doubt_session(&mut self) {
+        self.filters.clear();
+        self.excused_ids.extend(self.open_ids.keys());
+    }
+
+    /// Checks the properties of a delivery with MQTT 5.
+    pub(super) fn check_labels(&self, got: &Content, labels: Labels, ledger: &Ledger) {
+        let has_fitting_id = self.versions.iter().any(|&(filter, is_v5)| {
+            matches(filter, &got.topic) && labels.filter_id == is_v5.then(|| filter_id(filter))
+        });
+        let versions = ledger.entries[got.number].versions;
+        assert!(
+            has_fitting_id && versions[usize::from(labels.has_user_property)],
+            "{got:?} has wrong properties: {labels:?}"
+        );
     }
 
     /// Returns the request that a new connection repeats.
