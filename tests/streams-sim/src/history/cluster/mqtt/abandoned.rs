@@ -13,6 +13,9 @@ const CLOSE_TIME: Nanos = SECOND / 2;
 /// Any other one has finished its requests to the streams by then, or has given them up.
 const KEEP_ALIVE: Nanos = 12 * SECOND;
 
+/// Time after which a server gives up a request to the streams, with a margin.
+const REQUEST_TIME: Nanos = 6 * SECOND;
+
 /// The first accepted connection after an abandoned one.
 #[derive(Clone, Copy)]
 struct Takeover {
@@ -71,9 +74,11 @@ impl Abandoned {
             let (old, Some(mut new)) = self.0.swap_remove(at) else {
                 continue;
             };
+            // The older connection first waits for its requests, which an earlier fault can have lost.
+            let asked_from = old.opened_at.max(new.opened_at - REQUEST_TIME);
             assert!(
                 new.is_cut_off
-                    .unwrap_or(health.calm_until(new.opened_at) < now)
+                    .unwrap_or(health.calm_until(asked_from) < now)
                     || new.is_cut_off.is_some()
                         && !health.are_linked(old.member, old.member, new.opened_at),
                 "{client_id} has a second connection with the cid {}",

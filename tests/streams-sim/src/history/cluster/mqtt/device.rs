@@ -180,6 +180,9 @@ impl Device {
             if expected == Presence::Unknown && self.expiry.may_be_renewed() {
                 world.count("sessions in doubt");
                 self.publisher.doubt_session();
+                if self.expiry.has_ended_with_connection {
+                    self.publisher = Publisher::default();
+                }
                 self.subscriber.doubt_session();
             }
         } else {

@@ -31,12 +31,14 @@ pub(super) struct Expiry {
     /// The shortest and the longest expiry that can be in effect. A CONNECT without an answer can
     /// take effect late.
     seconds: Option<(u32, u32)>,
-    /// The expiry of the last CONNECT, until that is accepted or left.
+    /// The expiry of the last CONNECT.
     asked_s: u32,
     /// Number of the CONNECT packets since the accepted one.
     attempts: usize,
     /// Whether one without an answer may still take effect.
     has_stray: bool,
+    /// Whether the accepted connection had the expiry 0. Its messages must then not be repeated.
+    pub(super) has_ended_with_connection: bool,
 }
 
 impl Expiry {
@@ -63,6 +65,7 @@ impl Expiry {
             self.seconds = None;
         }
         self.include(expiry_s);
+        self.has_ended_with_connection = expiry_s == 0;
         (self.opened_at, self.attempts) = (opened_at, 0);
     }
 
