@@ -21,7 +21,7 @@ pub const MILLISECOND: Nanos = 1_000_000;
 pub const SECOND: Nanos = 1000 * MILLISECOND;
 
 /// Default time at the start, which the simulated shards have, too.
-const START: Nanos = gnatsd_sim::START_UNIX_MS as Nanos * MILLISECOND;
+const START: Nanos = gnatsd_sim::START_UNIX_MS.cast_signed() * MILLISECOND;
 
 /// Time that one step of the streams takes.
 const STEP_TIME: Nanos = 1000;

@@ -283,7 +283,7 @@ fn all_repeats_the_open_messages_of_a_push_consumer_in_order_before_new_ones() {
         }
         // A session of MQTT knows no delivery when it resumes.
         let answer = server.request(Message::new("$JS.ACK.S.C.1.0.0.0.0", "-ALL"));
-        assert_eq!((&*answer.status(), &*answer.text()), ("", ""));
+        assert_eq!((answer.status(), &*answer.text()), ("", ""));
         let inbox = server.subscribe("to");
         let again = server.received(inbox);
         let deliveries = again.iter().map(|it| it.delivery().unwrap());
