@@ -60,7 +60,7 @@ fn member_that_is_denied_a_topic_leaves_its_messages_to_the_others() {
     let denied = "{user: b, password: b, permissions { subscribe { deny: jobs.secret } } }";
     let server = with_accounts(
         &folder,
-        &format!("A {{ jetstream: on, users: [{{user: a}}, {denied}] }}"),
+        &format!("A {{ jetstream: on, users: [{{user: a, password: p}}, {denied}] }}"),
     );
     let mut guest = device(&server, LOGIN, &["guest", "b", "b"]);
     let [mut worker, mut office] = ["worker", "office"].map(|it| device(&server, 0, &[it]));
@@ -79,7 +79,7 @@ fn limit_of_consumers_refuses_a_filter_but_no_session_or_retained_message() {
     let folder = TempDir::new().unwrap();
     let server = with_accounts(
         &folder,
-        "A { jetstream { max_consumers: 1 }, users: [{user: a}] }",
+        "A { jetstream { max_consumers: 1 }, users: [{user: a, password: p}] }",
     );
     let mut first = persistent(&server, "first", ACCEPTED);
     subscribe(&mut first, "a", 2, 2);
@@ -89,7 +89,7 @@ fn limit_of_consumers_refuses_a_filter_but_no_session_or_retained_message() {
     let mut second = persistent(&server, "second", RESUMED);
     let body = r#"{"stream_name":"$MQTT_rmsgs","config":{"durable_name":"full"}}"#;
     crate::jetstream::request(
-        &mut login(&server, ""),
+        &mut login(&server, "a"),
         "$JS.API.CONSUMER.CREATE.$MQTT_rmsgs.full",
         body,
     );
@@ -108,12 +108,12 @@ fn limit_of_consumers_refuses_a_filter_but_no_session_or_retained_message() {
 #[test]
 fn imported_message_without_headers_is_a_packet() {
     let folder = TempDir::new().unwrap();
-    let exporter = "A { users: [{user: a}], exports: [{stream: 'news.>'}] }";
+    let exporter = "A { users: [{user: a, password: p}], exports: [{stream: 'news.>'}] }";
     let importer = "B { users: [{user: b, password: b}], imports: [{stream: {account: A, subject: 'news.>'}, prefix: in}] }";
     let server = with_accounts(&folder, &format!("{exporter}, {importer}"));
     let mut reader = device(&server, LOGIN, &["reader", "b", "b"]);
     subscribe(&mut reader, "in/#", 0, 0);
-    let mut writer = login(&server, "");
+    let mut writer = login(&server, "a");
     writer.send("PUB news.x 2\r\nhi\r\n");
     reader.expect(publish("in/news/x", "hi"));
 }

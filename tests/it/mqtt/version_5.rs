@@ -139,7 +139,7 @@ fn client_cannot_give_a_timer_a_will_that_it_may_not_publish() {
     let folder = TempDir::new().unwrap();
     let rest = format!(
         "jetstream {{ store_dir: {:?} }}\nno_auth_user: a\n\
-         accounts {{ A {{ jetstream: on, users: [{{user: a, permissions {{ publish {{ deny: secret }} }} }}] }} }}",
+         accounts {{ A {{ jetstream: on, users: [{{user: a, password: p, permissions {{ publish {{ deny: secret }} }} }}] }} }}",
         folder.path()
     );
     let server = builder(Driver::Epoll, "", &rest).start();
@@ -149,7 +149,7 @@ fn client_cannot_give_a_timer_a_will_that_it_may_not_publish() {
             json!({"deliver_subject": "x", "metadata": {"gnatsd.mqtt.will_subject": subject}});
         let body = json!({"stream_name": "$MQTT_sess", "config": config}).to_string();
         let answer = request(
-            &mut login(&server, ""),
+            &mut login(&server, "a"),
             "$JS.API.CONSUMER.CREATE.$MQTT_sess",
             &body,
         );

@@ -91,7 +91,7 @@ const HOMES: &[(&str, &[&str])] = &[
     (
         "data_encoding",
         &[
-            "src/core/src/mqtt/api.rs",
+            "src/core/src/mqtt/headers.rs",
             "src/encryption/src/go_files.rs",
             "src/streams/src/",
             "src/access/src/websocket/upgrade.rs",

@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::time::Duration;
 
-use data_encoding::BASE64;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::ask::Ask;
-use super::headers::{LINE_END, START};
+use super::headers::{LINE_END, START, decode};
 use super::message::MessageCopy;
 use super::names::{Names, Stream};
 use super::record::{Owner, Record};
@@ -76,11 +75,6 @@ pub(super) struct Found {
     pub(super) seq: u64,
     hdrs: String,
     data: String,
-}
-
-/// Decodes base 64. Anything else counts as empty.
-pub(super) fn decode(text: &str) -> Vec<u8> {
-    BASE64.decode(text.as_bytes()).unwrap_or_default()
 }
 
 impl Found {

@@ -46,6 +46,16 @@ fn save(record: &Record) -> Vec<Step> {
     }
 }
 
+fn qos_max(control: &Control, around: &Surroundings<'_>, filter: &Filter) -> u8 {
+    match control.has_streams() {
+        true if filter.queue().is_some() && around.needs_queue_group(filter) => 0,
+        // Another member would get a message with QoS 2 again.
+        true if around.config.downgrades_qos2 || filter.queue().is_some() => 1,
+        true => 2,
+        false => 0,
+    }
+}
+
 /// Plans a SUBSCRIBE, and lowers the QoS in `granted` to what the server gives.
 pub(super) fn subscribe(
     control: &mut Control,
@@ -65,14 +75,7 @@ pub(super) fn subscribe(
         let Ok((filter, options)) = entry else {
             continue;
         };
-        options.qos = options.qos.min(match control.has_streams() {
-            // A consumer cannot choose the members that may have a topic, but a queue group can.
-            true if filter.queue().is_some() && around.denies_part_of(filter) => 0,
-            // Another member would get a message with QoS 2 again.
-            true if around.config.downgrades_qos2 || filter.queue().is_some() => 1,
-            true => 2,
-            false => 0,
-        });
+        options.qos = options.qos.min(qos_max(control, around, filter));
         let extras = Extras {
             is_no_local: options.is_no_local,
             keeps_retain_flag: options.keeps_retain_flag,
@@ -110,9 +113,9 @@ pub(super) fn subscribe(
     }
     control.refused = Some(Vec::new());
     // The consumer of a shared filter may exist, and have a longer life than this member needs.
-    let create = |it: &Owner| {
-        it.queue()
-            .map_or(Step::Create as fn(_) -> _, |_| Step::Check)(it.clone())
+    let create = |it: &Owner| match it.queue() {
+        Some(_) => Step::Check(it.clone()),
+        None => Step::Create(it.clone()),
     };
     control.plan(added.iter().map(create));
     control.plan([Step::Wait, Step::Undo, Step::Subscribed(id)]);

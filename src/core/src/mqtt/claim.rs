@@ -35,6 +35,13 @@ struct Claim {
 impl Claimant {
     /// Ends the older connections, and listens for later ones.
     pub(super) fn claim(&self, api: &mut Api) {
+        let pattern = format!("$MQTT.JSA.*.SP.{}.*", api.names.hash);
+        api.subscribe(pattern.as_bytes(), None, CLAIMS_SID);
+        self.announce(api);
+    }
+
+    /// Ends the other connections whose subscriptions this server knows.
+    pub(super) fn announce(&self, api: &mut Api) {
         let names = &api.names;
         let claim = Claim {
             stream: Stream::Sessions.name().to_owned(),
@@ -43,10 +50,8 @@ impl Claimant {
             id: Some(names.client_id.to_string()),
             claimant: self.clone(),
         };
-        let pattern = format!("$MQTT.JSA.*.SP.{}.*", names.hash);
         let subject = format!("$MQTT.JSA.{}.SP.{}.claim", self.server, names.hash);
         let payload = serde_json::to_vec(&claim).expect("all keys are texts");
-        api.subscribe(pattern.as_bytes(), None, CLAIMS_SID);
         api.publish(&MessageCopy::new(&subject, &[], &payload));
     }
 

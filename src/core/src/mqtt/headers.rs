@@ -2,7 +2,7 @@
 //!
 //! | property | header |
 //! | --- | --- |
-//! | user properties, content type | their names and `Content-Type`, or else all in `Nmqtt-Encoded` |
+//! | user properties, content type | their names and `Content-Type`, or else `Nmqtt-Encoded` |
 //! | response topic | the reply subject, and `Nmqtt-Response` in a stored copy |
 //! | correlation data | `Nmqtt-Correlation`, in base 64 |
 //! | payload format | `Nmqtt-Text` |
@@ -81,6 +81,15 @@ pub(super) fn push_line(out: &mut Vec<u8>, name: &str, push_value: impl FnOnce(&
     out.push(b':');
     push_value(out);
     out.extend_from_slice(LINE_END);
+}
+
+/// Decodes base 64. Anything else counts as empty.
+pub(super) fn decode(text: &str) -> Vec<u8> {
+    BASE64.decode(text.as_bytes()).unwrap_or_default()
+}
+
+pub(super) fn encode(bytes: &[u8]) -> String {
+    BASE64.encode(bytes)
 }
 
 fn push_base64(out: &mut Vec<u8>, bytes: &[u8]) {
@@ -163,7 +172,7 @@ pub(super) fn push_properties(out: &mut Vec<u8>, headers: &[u8]) {
             }
             TEXT => push(Property::PayloadFormat, Value::Number((text == "1").into())),
             ENCODED => {
-                let bytes = decoded().unwrap_or_default();
+                let bytes = decode(text);
                 let all = Properties::new(&bytes, ENCODABLE).unwrap_or_default();
                 all.for_each(|it| push(it.0, it.1));
             }

@@ -231,8 +231,6 @@ impl Incoming {
         };
         let packet = &mut self.waiting[place as usize];
         packet.requests -= 1;
-        let is_repeated =
-            |it: &Error| it.err_code == code::NOT_STORED && it.description.contains("per subject");
         match ask {
             // The stream keeps the first message for each identifier.
             Ask::Store(_, Stream::Held) if answer.error.as_ref().is_some_and(is_repeated) => {}
@@ -253,14 +251,8 @@ impl Incoming {
                         packet.released.as_ref().map_or(0, |it| it.payload.len());
                 }
             }
-            Ask::DeleteHeld(_) => {
-                let is_gone =
-                    |it: &Error| it.err_code == code::NOT_DELETED && it.description.contains("no");
-                if !answer.error.as_ref().is_some_and(is_gone) {
-                    let gone = [code::NO_MESSAGE, code::NO_SEQUENCE];
-                    answer.check("finish a message with QoS 2", &gone)?;
-                }
-            }
+            Ask::DeleteHeld(_) if answer.error.as_ref().is_some_and(is_gone) => {}
+            Ask::DeleteHeld(_) => answer.check("finish a message with QoS 2", &[])?,
             _ => match (answer.check("store a message", &[]), &mut packet.reply) {
                 (Err(end), Reply::Ack(ack @ (Ack::Accepted | Ack::Received), id, reason))
                     if around.is_v5() && answer.has_code(code::FULL) =>
@@ -274,18 +266,8 @@ impl Incoming {
                 (result, _) => result?,
             },
         }
-        match (ask, &packet.released) {
-            _ if refusal.is_some() => {}
-            (Ask::Remove(_), _) => api.delete(around, Ask::Nothing, Stream::Retained, answer.seq),
-            // Only the stream knows whether an earlier PUBREL has come this far.
-            (Ask::Store(_, Stream::Messages), Some(released)) if !answer.duplicate => {
-                released.message().for_each_copy(|it| {
-                    if !it.is_stored() {
-                        api.publish(&it);
-                    }
-                });
-            }
-            _ => {}
+        if refusal.is_none() {
+            packet.follow_up((api, around), ask, answer);
         }
         if let Some(released) = packet.released.take_if(|_| packet.requests == 0) {
             self.released_bytes -= released.payload.len();
@@ -303,6 +285,27 @@ impl Incoming {
 }
 
 impl Waiting {
+    /// Does what had to wait until a stream has stored a copy.
+    fn follow_up(
+        &self,
+        (api, around): (&mut Api, &Surroundings<'_>),
+        ask: &Ask,
+        answer: &Answer<'_>,
+    ) {
+        match (ask, &self.released) {
+            (Ask::Remove(_), _) => api.delete(around, Ask::Nothing, Stream::Retained, answer.seq),
+            // Only the stream knows whether an earlier PUBREL has come this far.
+            (Ask::Store(_, Stream::Messages), Some(released)) if !answer.duplicate => {
+                released.message().for_each_copy(|it| {
+                    if !it.is_stored() {
+                        api.publish(&it);
+                    }
+                });
+            }
+            _ => {}
+        }
+    }
+
     /// Stores the copies of a held message, or deletes it if it must not be published.
     fn load(&mut self, api: &mut Api, around: &Surroundings<'_>, number: u64, found: &Found) {
         let is_allowed =
@@ -318,6 +321,17 @@ impl Waiting {
             }
         }
     }
+}
+
+/// Returns whether the stream of held messages already has one with the identifier.
+fn is_repeated(error: &Error) -> bool {
+    error.err_code == code::NOT_STORED && error.description.contains("per subject")
+}
+
+/// Returns whether a deletion has found no message.
+fn is_gone(error: &Error) -> bool {
+    [code::NO_MESSAGE, code::NO_SEQUENCE].contains(&error.err_code)
+        || error.err_code == code::NOT_DELETED && error.description.contains("no")
 }
 
 pub(super) fn reply_to(qos: u8, id: u16, reason: Reason) -> Reply {

@@ -9,8 +9,9 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::api::{Answer, Api, code, decode};
+use super::api::{Answer, Api, code};
 use super::ask::{Ask, Read};
+use super::headers::decode;
 use super::names::{Stream, hash, header};
 use super::outgoing::{Outgoing, Receipt};
 use super::packets::{Kept, Publication};

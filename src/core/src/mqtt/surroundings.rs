@@ -46,10 +46,12 @@ impl Surroundings<'_> {
         !is_hidden(filter.pattern(), subject) && self.may_subscribe(filter, subject)
     }
 
-    /// Returns whether a deny list keeps some of its topics from a filter.
-    pub(super) fn denies_part_of(&self, filter: &Filter) -> bool {
-        let denies = |it: &Permissions| it.filter_for(filter.pattern(), filter.queue()).is_some();
-        self.permissions.is_some_and(denies)
+    /// Returns whether a shared filter cannot have a consumer. That chooses a member without regard
+    /// to deny lists, and gives it no reply permit.
+    pub(super) fn needs_queue_group(&self, filter: &Filter) -> bool {
+        self.permissions.is_some_and(|it| {
+            it.responses().is_some() || it.filter_for(filter.pattern(), filter.queue()).is_some()
+        })
     }
 
     /// Returns whether the permissions let a filter have `subject`.

@@ -10,11 +10,10 @@
 
 use std::collections::BTreeMap;
 
-use data_encoding::BASE64;
 use serde_json::{Value, json};
 
-use super::api::{Answer, code, decode};
-use super::headers::{self, FROM};
+use super::api::{Answer, code};
+use super::headers::{self, FROM, decode};
 use super::names::{Names, Stream, is_token};
 use super::record::{Consumer, Record};
 use super::will::Will;
@@ -53,7 +52,7 @@ impl Wishes {
         if let Some(will) = &self.will {
             all.push((WILL_KEY, String::from_utf8_lossy(&will.subject).into()));
             all.push((DELAY_KEY, will.delay_s().to_string()));
-            all.push((MESSAGE_KEY, BASE64.encode(&will.encode())));
+            all.push((MESSAGE_KEY, headers::encode(&will.encode())));
         }
         all.into_iter().map(|it| (it.0.to_owned(), it.1)).collect()
     }

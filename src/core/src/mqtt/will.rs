@@ -84,7 +84,7 @@ impl Will {
         headers::push_lines(&mut lines, self.properties(), || unix_ms);
         headers::push_reply(&mut reply, self.properties());
         // As a reply subject, it would get answers that no permission has been checked for.
-        if !reply.is_empty() {
+        if !reply.is_empty() && reply != self.subject {
             headers::push_line(&mut lines, RESPONSE, |it| it.extend(&reply));
         }
         let message = DeviceMessage {

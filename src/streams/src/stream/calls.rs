@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::consumer_calls::ConsumerCalls;
+use super::consumer_calls::{ConsumerCalls, timers};
+use super::dead_letters;
 use super::failure::{Failure, refuse_if};
 use super::sources::Sources;
-use super::{dead_letters, session_timers};
 use crate::api::{
     self, ApiError, ClusterInfo, DeleteRequest, InfoRequest, Page, PurgeRequest, Request,
     SUBJECTS_PAGE, Storage, StreamCall, StreamConfig, StreamInfo,
@@ -75,7 +75,7 @@ pub(super) async fn answer(
         }
         StreamCall::ConsumerCreate(request) => {
             dead_letters::check_right(&request.config, caller, account, consumers.contents)?;
-            session_timers::check_right(&request.config, caller)?;
+            timers::check_right(&request.config, caller)?;
             let created = consumers.create(*request, &caller.known_identity).await?;
             return Ok(Reply {
                 new_push_consumer: created.new_push_consumer,

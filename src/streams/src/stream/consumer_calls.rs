@@ -1,5 +1,7 @@
 //! Requests, pulls and acknowledgements for the consumers of a stream.
 
+pub(super) mod timers;
+
 use gnatsd_core::quote::Printable;
 use serde_json::{Value, json};
 

@@ -10,7 +10,7 @@
 //! | `mailbox.rs`, `subscriptions.rs`, `relay.rs` | the input, and where it comes from |
 //! | `publish.rs`, `checks.rs`, `sources/` | messages of publishers and of other streams |
 //! | `open_batches.rs`, `batch_checks.rs`, `fast_batches.rs`, `counters.rs` | batches, counters |
-//! | `dead_letters.rs`, `session_timers.rs` | dead letters of other streams; MQTT sessions that end |
+//! | `dead_letters.rs` | dead letters of other streams |
 //! | `get.rs`, `calls.rs`, `consumer_calls.rs`, `deposit.rs`, `backup.rs` | requests and backups |
 //! | `writing.rs`, `reading.rs` | the disk jobs of commits and recoveries, for the turn alone |
 
@@ -30,7 +30,6 @@ mod open_batches;
 mod publish;
 mod reading;
 mod relay;
-mod session_timers;
 mod sources;
 mod stage;
 mod subscriptions;

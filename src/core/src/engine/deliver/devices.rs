@@ -20,10 +20,8 @@ impl Fanout<'_> {
     /// Linear in the length of the subject, and in the bytes that it appends. Both are charged.
     #[inline(never)]
     pub(super) fn copy_to_device(&mut self, target: &Target, message: &Envelope<'_>) -> bool {
-        let (key, own) = (
-            target.conn,
-            self.subs[target.sub].parent().unwrap_or(target.sub),
-        );
+        let key = target.conn;
+        let own = self.subs[target.sub].parent().unwrap_or(target.sub);
         let (sub, is_own_account) = (&self.subs[own], own == target.sub);
         let (headers, payload) = message.split_body();
         let reply = message.is_from_stream.then(|| message.line().reply);
@@ -52,10 +50,8 @@ impl Fanout<'_> {
         let has_permits = (connection.permissions()).is_some_and(|it| it.responses().is_some());
         let device = connection.device();
         let terms = device.terms;
-        let Some(session) = device
-            .session()
-            .filter(|_| !is_hidden(sub.subject(), subject))
-        else {
+        let is_visible = !is_hidden(sub.subject(), subject);
+        let Some(session) = device.session().filter(|_| is_visible) else {
             return false;
         };
         let reply = match stored {
@@ -82,10 +78,8 @@ impl Fanout<'_> {
         };
         copy.filter_id = id;
         if is_paused {
-            let (connection, mut out) = (
-                &mut self.connections[key],
-                mem::take(&mut self.cx.device_packets),
-            );
+            let mut out = mem::take(&mut self.cx.device_packets);
+            let connection = &mut self.connections[key];
             connection.call_session(self.cx, &mut out, |it, around| it.keep(around, head, &copy));
             return self.end_call(key, out, payload.len());
         }

@@ -38,18 +38,20 @@ impl Session {
         may_be_stored: bool,
     ) -> Option<(Head, u32)> {
         let (record, headers) = (&self.control.record, message.headers);
+        let is_answer = || header(headers, RESPONSE) == Some(message.subject);
         // What a stream republishes is not stored for devices, and neither is an answer that has
         // the headers of its request.
         let is_stored = may_be_stored
             && !headers::is_plain_with_qos_0(headers)
             && matches!(header(headers, "Nmqtt-Pub"), Some([b'1' | b'2', ..]))
             && header(headers, "Nats-Stream").is_none()
-            && header(headers, RESPONSE) != Some(message.subject);
+            && !is_answer();
         let own = match Purpose::of(sid) {
             Purpose::Direct(filter) if is_stored || record.has_extras => record.filters.get(filter),
             _ => None,
         };
-        let extras = own.map(|it| it.extras).unwrap_or_default();
+        let mut extras = own.map(|it| it.extras).unwrap_or_default();
+        extras.is_no_local = extras.is_no_local && !is_answer();
         if is_stored && own.is_none_or(|it| it.is_stored) {
             return None;
         }

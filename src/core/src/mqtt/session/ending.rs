@@ -7,7 +7,7 @@ use crate::mqtt::ask::Ask;
 use crate::mqtt::filter::TIMER_SID;
 use crate::mqtt::surroundings::{End, Surroundings};
 use crate::mqtt::will::Will;
-use crate::proto::mqtt::{Reason, Version, write};
+use crate::proto::mqtt::{Fault, Reason, Version, write};
 
 /// Further attempts to store what DISCONNECT has changed. A leader that dies takes one along.
 const LEAVE_RETRIES: u8 = 2;
@@ -32,23 +32,37 @@ impl Session {
 
     /// Takes the will of a device that has got its CONNACK, unless the timer has it.
     pub(crate) fn take_will(&mut self) -> Option<Box<Will>> {
-        let mut will = self.will.take().filter(|_| !self.is_starting())?;
-        self.push_own_line(&mut will.lines);
-        Some(will)
+        let will = self.will.take().filter(|_| !self.is_starting())?;
+        Some(self.signed(will))
     }
 
-    /// Takes a DISCONNECT. Returns `false` if it asks for an expiry that CONNECT has ruled out.
-    /// [MQTT5-3.14.2-2]
+    fn signed(&self, mut will: Box<Will>) -> Box<Will> {
+        self.push_own_line(&mut will.lines);
+        will
+    }
+
+    /// Forgets the will when its commands have run. Until then, a write error can end the
+    /// connection, and the engine must publish it.
+    pub(super) fn forget_published_will(&mut self) {
+        let is_queued = matches!(&self.phase, Phase::Ending(end) if !matches!(end, End::Failed(_)));
+        if is_queued && !self.api.has_commands() {
+            self.will = None;
+        }
+    }
+
+    /// Takes a DISCONNECT.
     pub(crate) fn disconnect(
         &mut self,
         around: &mut Surroundings<'_>,
         keeps_will: bool,
         expiry_s: Option<u32>,
-    ) -> bool {
+    ) {
         let wishes = &mut self.control.wishes;
         let (old, new) = (wishes.expiry_s, expiry_s.unwrap_or(wishes.expiry_s));
         if old == 0 && new > 0 {
-            return false;
+            // [MQTT5-3.14.2-2]
+            let fault = Fault::violation("DISCONNECT prolongs a clean session");
+            return self.finish(around, End::Refused(fault));
         }
         wishes.expiry_s = new;
         if wishes.will.take_if(|_| !keeps_will).is_some() || old != new {
@@ -56,7 +70,6 @@ impl Session {
         }
         self.will.take_if(|_| !keeps_will);
         self.finish(around, End::Disconnected);
-        true
     }
 
     pub(super) fn leave_timer(&mut self, around: &Surroundings<'_>, retries: u8) {
@@ -91,14 +104,11 @@ impl Session {
         self.incoming.stop_replies();
         // It must come before the messages of the next connection. If the streams fail, the engine
         // publishes it at the end.
-        if !matches!(end, End::Failed(_))
-            && let Some(will) = self
-                .take_will()
-                .filter(|it| around.may_publish(&it.subject))
+        if let Some(will) = self.will.clone().filter(|_| !matches!(end, End::Failed(_)))
+            && around.may_publish(&will.subject)
         {
-            will.with_message(around.terms.unix_ms(around.now), |it| {
-                self.spread(around, it, 0, true)
-            });
+            let unix_ms = around.terms.unix_ms(around.now);
+            (self.signed(will)).with_message(unix_ms, |it| self.spread(around, it, 0, true));
         }
         self.retained.end_scan(&mut self.api, around);
         if !self.incoming.is_idle() || self.is_leaving {

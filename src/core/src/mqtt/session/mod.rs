@@ -208,6 +208,7 @@ impl Session {
     /// Removes the next command, which has `len` bytes.
     pub(crate) fn pop_command(&mut self, len: usize) {
         self.api.pop_command(len);
+        self.forget_published_will();
     }
 
     /// Returns when [`check_time`](Self::check_time) has work.
@@ -303,6 +304,10 @@ impl Session {
         let answer = (Reason::Success, is_present);
         write::connack(&mut around.out.bytes, around.terms.version, answer, offer);
         self.phase = Phase::Connected;
+        // The first claim misses a connection that has begun on another server at the same time.
+        if self.api.has_peers() && !self.api.names.client_id.is_empty() {
+            self.claimant.announce(&mut self.api);
+        }
         self.next_watch = around.now + self.watch_interval();
     }
 

@@ -122,7 +122,7 @@ fn length_bytes(input: &[u8]) -> Option<usize> {
     last.map(|it| it + 1)
 }
 
-/// Returns the version of the CONNECT at the start of `input`, which may be malformed or incomplete.
+/// Returns the version of the CONNECT at the start of `input`, even of a malformed one.
 pub fn announced_version(input: &[u8]) -> Version {
     let rest = length_bytes(input).map(|it| &input[1 + it..]);
     match rest.is_some_and(|it| it.starts_with(b"\0\x04MQTT\x05")) {

@@ -106,86 +106,84 @@ impl FromDevice<'_> {
 
     #[inline]
     fn handle_packet(&mut self, edge: &mut impl Edge, key: ConnKey, input: &[u8]) -> Handled {
-        let parts = &mut *self.parts;
-        let device = parts.connections[key].device();
-        let is_connected = device.session().is_some();
-        if !is_connected {
-            device.terms.version = mqtt::announced_version(input);
-        }
-        let version = device.terms.version;
-        let bytes_max = match is_connected {
-            true => payload_bytes_max(parts, key).saturating_add(FIELD_BYTES_MAX),
-            // [MQTT-3.1.0-1]
-            false if input[0] != 0x10 => {
-                return fail(
-                    parts,
-                    key,
-                    Fault::violation("the first packet is not CONNECT"),
-                );
+        let handled = match parse(self.parts, key, input) {
+            Ok(Parsed::Packet(Packet::Publish(publish), len)) => {
+                return self.publish_for_device(edge, key, &publish, len);
             }
-            false => FIELD_BYTES_MAX,
+            Ok(Parsed::Packet(packet, len)) => handle_control(self.parts, edge, key, &packet, len),
+            Ok(Parsed::Incomplete(needed)) => Ok(Handled::Incomplete(needed)),
+            Err(fault) => Err(fault),
         };
-        let (packet, len) = match mqtt::parse(input, version, bytes_max) {
-            Ok(Parsed::Packet(packet, len)) => (packet, len),
-            Ok(Parsed::Incomplete(needed)) => return Handled::Incomplete(needed),
-            Err(fault) => return fail(parts, key, fault),
-        };
-        if let Packet::Publish(publish) = packet {
-            return self.publish_for_device(edge, key, &publish, len);
-        }
-        parts.cx.quota.charge(len * OPERATION_BYTE_WORK);
-        let (cx, connections) = (&mut parts.cx, &mut parts.connections);
-        let mut result = Ok(true);
-        match packet {
-            Packet::Connect(connect) if !is_connected => {
-                result = Ok(connect::handle(parts, edge, key, &connect));
-            }
-            Packet::UnknownVersion if !is_connected => {
-                let text = "only MQTT 5, 3.1.1 and 3.1 are supported";
-                return fail(parts, key, Fault::new(Reason::UnknownVersion, text));
-            }
-            Packet::Subscribe(..) | Packet::Unsubscribe(..) if len > FIELD_BYTES_MAX => {
-                return fail(
-                    parts,
-                    key,
-                    Fault::new(Reason::TooLarge, "a packet has too many filters"),
-                );
-            }
-            Packet::Subscribe(id, list) => result = filters::subscribe(parts, edge, key, id, list),
-            Packet::Unsubscribe(id, list) => {
-                result = filters::unsubscribe(parts, edge, key, id, list);
-            }
-            Packet::Acknowledgement(ack, id) => {
-                connections.change_session(cx, key, |it, around| it.acknowledge(around, ack, id));
-            }
-            Packet::Ping => {
-                (connections[key].device().terms).set_clock(cx.now, edge.unix_ms());
-                connections.change_session(cx, key, Session::ping);
-            }
-            Packet::Disconnect {
-                keeps_will,
-                expiry_s,
-            } => {
-                let mut is_valid = true;
-                connections.change_session(cx, key, |it, around| {
-                    is_valid = it.disconnect(around, keeps_will, expiry_s);
-                });
-                if !is_valid {
-                    return fail(
-                        parts,
-                        key,
-                        Fault::violation("DISCONNECT prolongs a clean session"),
-                    );
-                }
-            }
-            // [MQTT-3.1.0-2]
-            _ => return fail(parts, key, Fault::violation("a packet is not expected")),
-        }
-        parts.cx.charge_interest(&mut parts.interest);
-        parts.connections.close_overfull(&mut parts.cx);
-        match result {
-            Ok(is_finished) => Handled::Done(if is_finished { len } else { 0 }),
-            Err(lane) => Handled::Blocked(lane.into()),
-        }
+        handled.unwrap_or_else(|fault| fail(self.parts, key, fault))
     }
+}
+
+#[inline]
+fn parse<'a>(parts: &mut Parts, key: ConnKey, input: &'a [u8]) -> Result<Parsed<'a>, Fault> {
+    let device = parts.connections[key].device();
+    if device.session().is_some() {
+        let version = device.terms.version;
+        let bytes_max = payload_bytes_max(parts, key).saturating_add(FIELD_BYTES_MAX);
+        return mqtt::parse(input, version, bytes_max);
+    } else if input[0] != 0x10 {
+        // [MQTT-3.1.0-1]
+        return Err(Fault::violation("the first packet is not CONNECT"));
+    }
+    device.terms.version = mqtt::announced_version(input);
+    mqtt::parse(input, device.terms.version, FIELD_BYTES_MAX)
+}
+
+/// Handles a packet of `len` bytes that is no PUBLISH.
+#[inline]
+fn handle_control(
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    key: ConnKey,
+    packet: &Packet<'_>,
+    len: usize,
+) -> Result<Handled, Fault> {
+    parts.cx.quota.charge(len * OPERATION_BYTE_WORK);
+    let (cx, connections) = (&mut parts.cx, &mut parts.connections);
+    let is_connected = connections[key].device().session().is_some();
+    let mut result = Ok(true);
+    match *packet {
+        Packet::Connect(ref connect) if !is_connected => {
+            result = Ok(connect::handle(parts, edge, key, connect));
+        }
+        Packet::UnknownVersion if !is_connected => {
+            let text = "only MQTT 5, 3.1.1 and 3.1 are supported";
+            return Err(Fault::new(Reason::UnknownVersion, text));
+        }
+        Packet::Subscribe(..) | Packet::Unsubscribe(..) if len > FIELD_BYTES_MAX => {
+            return Err(Fault::new(
+                Reason::TooLarge,
+                "a packet has too many filters",
+            ));
+        }
+        Packet::Subscribe(id, list) => result = filters::subscribe(parts, edge, key, id, list),
+        Packet::Unsubscribe(id, list) => result = filters::unsubscribe(parts, edge, key, id, list),
+        Packet::Acknowledgement(ack, id) => {
+            connections.change_session(cx, key, |it, around| it.acknowledge(around, ack, id));
+        }
+        Packet::Ping => {
+            (connections[key].device().terms).set_clock(cx.now, edge.unix_ms());
+            connections.change_session(cx, key, Session::ping);
+        }
+        Packet::Disconnect {
+            keeps_will,
+            expiry_s,
+        } => {
+            connections.change_session(cx, key, |it, around| {
+                it.disconnect(around, keeps_will, expiry_s)
+            });
+        }
+        // [MQTT-3.1.0-2]
+        _ => return Err(Fault::violation("a packet is not expected")),
+    }
+    parts.cx.charge_interest(&mut parts.interest);
+    parts.connections.close_overfull(&mut parts.cx);
+    Ok(match result {
+        Ok(is_finished) => Handled::Done(if is_finished { len } else { 0 }),
+        Err(lane) => Handled::Blocked(lane.into()),
+    })
 }

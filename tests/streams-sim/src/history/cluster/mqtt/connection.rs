@@ -112,7 +112,9 @@ impl Connection {
                     world.count("full windows");
                 }
             }
-            Packet::Pubrel(id) if is_completed(id) => world.count("repeated PUBREL with MQTT 5"),
+            Packet::Pubrel(id) if is_completed(id) => {
+                panic!("{} gets PUBREL {id} again", self.name)
+            }
             _ => {}
         }
     }

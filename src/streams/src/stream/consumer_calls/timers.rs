@@ -8,20 +8,23 @@
 use gnatsd_core::link::dead_letter::WILL_KEY;
 use gnatsd_core::mqtt::timer::{Metadata, Timer, confirms_deletion, other_consumers};
 
-use super::consumer_calls::ConsumerCalls;
-use super::failure::refuse_if;
+use super::ConsumerCalls;
 use crate::api::{self, ApiError, ConsumerConfig, PurgeRequest};
 use crate::consumer::{ConsumerId, Duty};
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
 use crate::services::Caller;
 use crate::store::Fault;
+use crate::stream::refuse_if;
 
 /// Longest further pause between two attempts to delete the consumers of a session.
 const PAUSE_MAX: Nanos = 60 * api::SECOND;
 
 /// Checks that `caller` may publish the will that it gives to a consumer.
-pub(super) fn check_right(config: &ConsumerConfig, caller: &Caller) -> Result<(), ApiError> {
+pub(in crate::stream) fn check_right(
+    config: &ConsumerConfig,
+    caller: &Caller,
+) -> Result<(), ApiError> {
     let subject = config.metadata.get(WILL_KEY);
     refuse_if(
         subject.is_some() && subject != caller.may_publish.as_ref(),
