@@ -298,8 +298,8 @@ impl<'a> Hosts<'a> {
         std::mem::take(&mut self.shared(host).member_events)
     }
 
-    /// Wakes each first shard, as the heartbeat of a real one does. On an idle server, the timers of
-    /// sessions only learn by this that a device of another shard has gone.
+    /// Wakes each first shard, as the heartbeat of a real one does. On an idle server, the timers
+    /// of sessions only learn by this that a device of another shard has gone.
     fn beat(&mut self) {
         self.beat_at = self.wake().now + HEARTBEAT;
         for host in 0..self.cluster.plan.hosts.len() {

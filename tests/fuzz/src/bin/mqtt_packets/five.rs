@@ -162,7 +162,8 @@ fn is_forbidden(other: &Other, fields: &[u8]) -> bool {
                     .properties()
                     .is_some_and(|it| it.server_reference.is_some())
         }
-        // Section 3.8.2.1.2: the identifier is not 0. [MQTT5-3.8.3-4]: a shared filter has no No Local.
+        // Section 3.8.2.1.2: the identifier is not 0. [MQTT5-3.8.3-4]: a shared filter has no No
+        // Local.
         Other::Subscribe(it) => {
             let mut filters = it.filters().into_iter();
             filters.any(|it| it.no_local && it.topic.starts_with("$share/"))

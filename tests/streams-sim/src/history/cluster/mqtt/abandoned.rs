@@ -74,7 +74,8 @@ impl Abandoned {
             let (old, Some(mut new)) = self.0.swap_remove(at) else {
                 continue;
             };
-            // The older connection first waits for its requests, which an earlier fault can have lost.
+            // The older connection first waits for its requests, which an earlier fault can have
+            // lost.
             let asked_from = old.opened_at.max(new.opened_at - REQUEST_TIME);
             assert!(
                 new.is_cut_off

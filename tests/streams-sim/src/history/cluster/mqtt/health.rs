@@ -83,7 +83,8 @@ impl Health {
 }
 
 /// The time in which a marker is on its way to the disks of `$MQTT_out`. No consumer repeats a
-/// retained copy, or a delivery for an unsubscribed filter. If its marker is lost, so is its PUBREL.
+/// retained copy, or a delivery for an unsubscribed filter. If its marker is lost, so is its
+/// PUBREL.
 pub(super) struct MarkerRisk {
     pub(super) ends_at: Nanos,
     leader: Option<usize>,
