@@ -53,18 +53,32 @@ pub(super) struct Read {
     pub(super) walk_from: Option<u64>,
 }
 
+/// What tells a held message from another one with its identifier.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Fingerprint {
+    pub(super) id: u16,
+    /// Checksum of the payload.
+    pub(super) checksum: u32,
+    /// Time of the PUBLISH in milliseconds since 1970.
+    pub(super) unix_ms: u64,
+}
+
 /// Purpose of a request.
 #[derive(Clone, Debug)]
 pub(super) enum Ask {
     Step(Box<Step>),
     /// A stream stores a copy for the packet with this number.
     Store(u64, Stream),
+    /// Like `Store`, for a held message.
+    Hold(u64, Box<Fingerprint>),
     /// Like `Store`, for the empty message that removes a retained one.
     Remove(u64),
     /// The held message for the PUBREL with this number is read. With an identifier, it can also be
     /// on the subject that nats-server has for that.
     LoadHeld(u64, Option<u16>),
-    /// That message is deleted.
+    /// The held message is read that has refused another one.
+    CheckHeld(u64, Box<Fingerprint>),
+    /// A held message is deleted.
     DeleteHeld(u64),
     /// A marker is stored for the delivery with this identifier.
     Mark(u16),
@@ -89,7 +103,7 @@ impl Ask {
     /// answer, too.
     pub(super) fn is_stored(&self) -> bool {
         match self {
-            Ask::Store(..) | Ask::Remove(_) | Ask::Mark(_) => true,
+            Ask::Store(..) | Ask::Hold(..) | Ask::Remove(_) | Ask::Mark(_) => true,
             Ask::Step(step) => matches!(**step, Step::Save),
             _ => false,
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use serde_json::json;
 
 use super::api::{Answer, Api, Error, Found, code};
-use super::ask::Ask;
+use super::ask::{Ask, Fingerprint};
 use super::headers::{self, LINE_END, RESPONSE, RETAIN};
 use super::message::{DeviceMessage, MessageCopy};
 use super::names::{Stream, header};
@@ -18,6 +18,8 @@ use crate::subject::{is_reserved_reply, is_valid_literal};
 const PACKETS_MAX: usize = 1024;
 /// Bytes of released messages in memory from which the device waits.
 const RELEASED_BYTES_MAX: usize = 1024 * 1024;
+/// Header of a held message with the time of its PUBLISH.
+const TIME: &str = "Nmqtt-Time";
 
 /// Answer to a packet.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +50,7 @@ impl Released {
             "Nmqtt-Pub",
             "Nmqtt-Subject",
             "Nmqtt-Mapped",
+            TIME,
             RESPONSE,
             RETAIN,
         ];
@@ -176,11 +179,17 @@ impl Incoming {
         let number = self.next_number();
         let requests = match message.qos {
             2 if !at_once => {
-                let start = format!("Nmqtt-Pub:2{:x}\r\nNmqtt-Subject:", message.flags());
+                let print = Box::new(Fingerprint {
+                    id,
+                    checksum: message.checksum(),
+                    unix_ms: around.terms.unix_ms(around.now),
+                });
+                let (flags, time) = (message.flags(), print.unix_ms);
+                let start = format!("Nmqtt-Pub:2{flags:x}\r\n{TIME}:{time}\r\nNmqtt-Subject:");
                 let own = [start.as_bytes(), message.subject].concat();
                 let (subject, lines) = (api.names.held(id), message.stored_lines([&own, LINE_END]));
                 let copy = MessageCopy::new(&subject, &lines, message.payload);
-                api.request(around, Ask::Store(number, Stream::Held), &copy);
+                api.request(around, Ask::Hold(number, print), &copy);
                 1
             }
             // [MQTT-4.3.3-2]
@@ -233,14 +242,16 @@ impl Incoming {
         packet.requests -= 1;
         match ask {
             // The stream keeps the first message for each identifier.
-            Ask::Store(_, Stream::Held) if answer.error.as_ref().is_some_and(is_repeated) => {}
+            Ask::Hold(_, print) if answer.error.as_ref().is_some_and(is_repeated) => {
+                if api.has_peers() {
+                    let subject = api.names.held(print.id);
+                    packet.read(api, around, Ask::CheckHeld(number, print.clone()), &subject);
+                }
+            }
+            Ask::CheckHeld(_, print) => check_held((api, around), print, answer)?,
             Ask::LoadHeld(_, Some(id)) if answer.has_code(&[code::NO_MESSAGE]) => {
-                let (ask, subject) = (
-                    Ask::LoadHeld(number, None),
-                    api.names.held_by_nats_server(id),
-                );
-                api.get(around, ask, Stream::Held, &json!({"last_by_subj": subject}));
-                packet.requests = 1;
+                let subject = api.names.held_by_nats_server(id);
+                packet.read(api, around, Ask::LoadHeld(number, None), &subject);
             }
             Ask::LoadHeld(..) => {
                 answer.check("read a message with QoS 2", &[code::NO_MESSAGE])?;
@@ -285,6 +296,12 @@ impl Incoming {
 }
 
 impl Waiting {
+    /// Reads the held message on `subject`.
+    fn read(&mut self, api: &mut Api, around: &Surroundings<'_>, ask: Ask, subject: &str) {
+        api.get(around, ask, Stream::Held, &json!({"last_by_subj": subject}));
+        self.requests = 1;
+    }
+
     /// Does what had to wait until a stream has stored a copy.
     fn follow_up(
         &self,
@@ -321,6 +338,31 @@ impl Waiting {
             }
         }
     }
+}
+
+/// Checks that the held message in `answer` is the one with this fingerprint. A partition can delay
+/// an older one until its identifier is free again. That one is then deleted, and the device must
+/// reconnect to repeat its own.
+fn check_held(
+    (api, around): (&mut Api, &Surroundings<'_>),
+    print: &Fingerprint,
+    answer: &Answer<'_>,
+) -> Result<(), End> {
+    answer.check("read a message with QoS 2", &[])?;
+    let Some(found) = &answer.message else {
+        return Ok(());
+    };
+    if Released::new(found).is_some_and(|it| it.message().checksum() == print.checksum) {
+        return Ok(());
+    }
+    let headers = found.headers();
+    let time = header(&headers, TIME).and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+    if time.is_none_or(|it: u64| it <= print.unix_ms) {
+        api.delete(around, Ask::Nothing, Stream::Held, found.seq);
+    }
+    Err(End::Failed(
+        "another message with QoS 2 has the identifier".into(),
+    ))
 }
 
 /// Returns whether the stream of held messages already has one with the identifier.

@@ -71,6 +71,11 @@ impl DeviceMessage<'_> {
         refusal_without_streams(self.qos, self.is_retained)
     }
 
+    /// Returns a checksum of the payload. A mapping can give a repetition another subject.
+    pub(super) fn checksum(&self) -> u32 {
+        crc32c::crc32c(self.payload)
+    }
+
     /// Returns the flags of a PUBLISH for the message.
     pub(super) fn flags(&self) -> u8 {
         self.qos << 1 | u8::from(self.is_retained)

@@ -379,26 +379,38 @@ impl Outgoing {
         let open = self.open.values().filter(|_| with_open);
         open.filter_map(|it| Receipt::parse(&it.receipt))
             .for_each(|it| it.give_back(api));
-        self.shared_waiting = 0;
+        self.remove_waiting(|receipt| {
+            receipt.give_back(api);
+            receipt.is_shared()
+        });
+    }
+
+    fn remove_waiting(&mut self, mut is_chosen: impl FnMut(&Receipt<'_>) -> bool) {
         self.waiting.retain(|waiting| {
-            let Some(receipt) = Receipt::parse(&waiting.receipt).filter(Receipt::is_shared) else {
+            let Some(receipt) = Receipt::parse(&waiting.receipt).filter(&mut is_chosen) else {
                 return true;
             };
-            receipt.give_back(api);
             self.waiting_origins.remove(&receipt.origin());
             self.waiting_bytes -= waiting.bytes();
+            self.shared_waiting -= usize::from(receipt.is_shared());
             false
         });
     }
 
     /// Stores markers for the deliveries with QoS 2 that no consumer can repeat any longer, because
-    /// their filter has gone. [MQTT-3.10.4-3]
+    /// their filter has gone. Those that have not begun are dropped. [MQTT-3.10.4-3]
     pub(super) fn mark_orphans(
         &mut self,
         (api, around): (&mut Api, &Surroundings<'_>),
         record: &Record,
     ) {
         let is_gone = |it: Receipt<'_>| !record.has_consumer(it.consumer);
+        self.remove_waiting(|it| {
+            is_gone(*it) && {
+                it.give_back(api);
+                true
+            }
+        });
         for (id, open) in self
             .open
             .iter_mut()

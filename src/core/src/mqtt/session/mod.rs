@@ -406,7 +406,10 @@ impl Session {
 
     fn take_answer(&mut self, around: &mut Surroundings<'_>, ask: Ask, answer: &Answer<'_>) {
         // Only a device that publishes needs its buffers again soon.
-        let (api, is_rare) = (&mut self.api, !matches!(ask, Ask::Store(..)));
+        let (api, is_rare) = (
+            &mut self.api,
+            !matches!(ask, Ask::Store(..) | Ask::Hold(..)),
+        );
         let result = match ask {
             Ask::Step(_)
             | Ask::First(_)
@@ -420,6 +423,8 @@ impl Session {
             }
             Ask::Step(step) => self.control.answer((api, around), *step, answer),
             Ask::Store(number, _)
+            | Ask::Hold(number, _)
+            | Ask::CheckHeld(number, _)
             | Ask::Remove(number)
             | Ask::LoadHeld(number, _)
             | Ask::DeleteHeld(number) => {
