@@ -7,6 +7,7 @@ use super::client::{
     subscribe, subscribe_5,
 };
 use super::{wait_consumers, wait_stored};
+use crate::jetstream::{login, request};
 
 fn start(members: &Members) -> Vec<Server> {
     let block = "mqtt { listen: '127.0.0.1:-1', stream_replicas: 3, ack_wait: '1s' }";
@@ -43,16 +44,26 @@ fn killed_member_leaves_a_will_an_expired_session_and_its_share_of_a_group() {
     assert!(!connect_5(&all[2], "doomed", 0, None).1);
 }
 
+/// No stream has the subject while a leader hands over. A real handover can also drop a message
+/// that is on its way, which ends the connection.
 #[test]
-fn publisher_keeps_its_connection_while_leaders_hand_over() {
+fn message_that_no_stream_takes_is_sent_again() {
     let members = Members::new(Driver::Epoll, 1, 3);
     let all = start(&members);
-    let mut sensor = device(&all[2], 0, &["sensor"]);
-    std::thread::scope(|scope| {
-        let moves = scope.spawn(|| [0, 1, 0, 1].map(|at| all[2].move_leader("$MQTT_rmsgs", at)));
-        while !moves.is_finished() {
-            sensor.send(publish_with_id(QOS_1 | RETAINED, 1, "temp", "21"));
-            sensor.expect(ack(PUBACK, 1));
-        }
-    });
+    let [mut sensor, mut office] = ["sensor", "office"].map(|it| device(&all[2], 0, &[it]));
+    subscribe(&mut office, "temp", 0, 0);
+    let mut operator = login(&all[2], "");
+    let mut config = request(&mut operator, "$JS.API.STREAM.INFO.$MQTT_rmsgs", "")["config"].take();
+    let mut listen_to = |subject: &str| {
+        config["subjects"][0] = subject.into();
+        let body = config.to_string();
+        let answer = request(&mut operator, "$JS.API.STREAM.UPDATE.$MQTT_rmsgs", &body);
+        assert_eq!(answer["config"]["subjects"][0], subject, "{answer}");
+    };
+    all[2].move_leader("$MQTT_rmsgs", 2);
+    listen_to("other");
+    sensor.send(publish_with_id(QOS_1 | RETAINED, 1, "temp", "21"));
+    office.expect(publish("temp", "21"));
+    listen_to("$MQTT.rmsgs.>");
+    sensor.expect(ack(PUBACK, 1));
 }

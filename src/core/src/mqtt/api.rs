@@ -410,6 +410,11 @@ impl Api {
         self.call(around, ask, request, body)
     }
 
+    /// Lets a request end after `time`, which is shorter than the usual wait.
+    pub(super) fn shorten(&mut self, around: &Surroundings<'_>, number: u64, time: Duration) {
+        (self.doubts).push_back((around.now + time, number, Error::status(504, "no answer")));
+    }
+
     fn slot(&mut self, number: u64) -> Option<&mut Option<Request>> {
         let place = usize::try_from(number.checked_sub(self.first)?).ok()?;
         self.requests.get_mut(place)

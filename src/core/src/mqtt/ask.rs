@@ -12,6 +12,8 @@ pub(super) enum Step {
     Wait,
     FindStream(Stream),
     CreateStream(Stream),
+    /// Waits until an earlier connection has published its will.
+    AwaitWill,
     Load,
     Save,
     /// Deletes the record with this sequence.

@@ -21,6 +21,9 @@ use crate::proto::mqtt::{Fault, Reason};
 
 /// Most open requests for steps.
 const REQUESTS_MAX: usize = 32;
+/// Longest wait for the will of an earlier connection. Its server may hang, and a subscriber to `>`
+/// hides that there is none.
+const WILL_WAIT: Duration = Duration::from_millis(250);
 /// Most checks that wait for the end of an earlier connection. Its server may hang.
 const RECHECKS_MAX: u8 = 64;
 /// Acknowledgement that makes a consumer of gnatsd repeat all open deliveries, in their order.
@@ -74,21 +77,19 @@ impl Control {
             control.plan([Step::FindStream(Stream::Sessions), Step::Wait]);
             control.plan(others.map(Step::FindStream));
         }
-        control.plan([
-            Step::Wait,
-            if has_id {
-                Step::Load
-            } else {
-                Step::Accept(false)
-            },
-        ]);
+        let last = if has_id {
+            Step::Load
+        } else {
+            Step::Accept(false)
+        };
+        control.plan([Step::Wait, Step::AwaitWill, last]);
         control
     }
 
     /// Accepts the connection without a further request, because its account has no streams.
     pub(super) fn go_without_streams(&mut self) {
         (self.lacks_streams, self.record.is_clean) = (true, true);
-        self.steps = VecDeque::from([Step::Accept(false)]);
+        self.steps = VecDeque::from([Step::AwaitWill, Step::Wait, Step::Accept(false)]);
     }
 
     /// Lets a CONNACK that is planned say that the session is new, so that the device subscribes
@@ -182,21 +183,18 @@ impl Control {
             }
             Step::CreateStream(it) => {
                 let config = stream_config(*it, around.config.stream_replicas);
-                api.call(
-                    around,
-                    ask,
-                    format_args!("STREAM.CREATE.{}", it.name()),
-                    &config,
-                );
+                let request = format_args!("STREAM.CREATE.{}", it.name());
+                api.call(around, ask, request, &config);
+            }
+            // The will would otherwise overwrite what the device retains after its CONNACK.
+            Step::AwaitWill if !api.names.client_id.is_empty() => {
+                let subject = api.names.will();
+                let number = api.request(around, ask, &MessageCopy::new(&subject, &[], b""));
+                api.shorten(around, number, WILL_WAIT);
             }
             Step::Load => {
-                let subject = api.names.record();
-                api.get(
-                    around,
-                    ask,
-                    Stream::Sessions,
-                    &json!({"last_by_subj": subject}),
-                );
+                let body = json!({"last_by_subj": api.names.record()});
+                api.get(around, ask, Stream::Sessions, &body);
             }
             Step::Save => {
                 // A connection that has been replaced cannot overwrite the record of the new one.
@@ -314,7 +312,7 @@ impl Control {
                 };
             }
             // Without an answer, the deliveries return after `ack_wait`.
-            Step::Repeat(_) => return Ok(()),
+            Step::Repeat(_) | Step::AwaitWill => return Ok(()),
             _ => {
                 let gone = [
                     code::NO_CONSUMER,

@@ -88,12 +88,15 @@ pub(super) enum Purpose<'a> {
     Stored(&'a [u8]),
     Answers,
     Claims,
+    /// The requests of later connections that wait for the will.
+    Will,
     Markers,
 }
 
 pub(super) const ANSWERS_SID: &[u8] = b"~a";
 pub(super) const CLAIMS_SID: &[u8] = b"~c";
 pub(super) const MARKERS_SID: &[u8] = b"~m";
+pub(super) const WILL_SID: &[u8] = b"~w";
 /// Sid of a subscription that gets nothing, and only shows that the device is connected.
 pub(super) const TIMER_SID: &[u8] = b"~p";
 
@@ -104,6 +107,7 @@ impl<'a> Purpose<'a> {
             [_, b'0' | b'1', filter @ ..] => Purpose::Direct(filter),
             [_, b's' | b't', filter @ ..] => Purpose::Stored(filter),
             CLAIMS_SID => Purpose::Claims,
+            WILL_SID => Purpose::Will,
             MARKERS_SID => Purpose::Markers,
             _ => Purpose::Answers,
         }
@@ -129,7 +133,7 @@ mod tests {
         let key = filter.borrow();
         assert_eq!(Purpose::of(&filter.direct_sid(1)), Purpose::Direct(key));
         assert_eq!(Purpose::of(&filter.stored_sid(0)), Purpose::Stored(key));
-        for sid in [ANSWERS_SID, CLAIMS_SID, MARKERS_SID, TIMER_SID] {
+        for sid in [ANSWERS_SID, CLAIMS_SID, MARKERS_SID, WILL_SID, TIMER_SID] {
             assert!(sid.starts_with(DEVICE_MARK) && !is_direct(sid));
         }
     }

@@ -85,6 +85,11 @@ impl Names {
         format!("{prefix}{}{dot}{}", self.domain, self.hash)
     }
 
+    /// Returns the subject on which a connection with a will answers when it has handled a claim.
+    pub(super) fn will(&self) -> String {
+        format!("$MQTT.will.{}{}", self.hash, self.domain)
+    }
+
     pub(super) fn markers(&self) -> String {
         format!("{}pubrel.{}", Stream::Markers.prefix(), self.hash)
     }

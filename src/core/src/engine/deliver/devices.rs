@@ -40,6 +40,7 @@ impl Fanout<'_> {
             let arrival = Arrival {
                 sid: sub.sid(),
                 subject,
+                reply: message.line().reply.unwrap_or_default(),
                 stored,
                 body: [headers, payload],
             };

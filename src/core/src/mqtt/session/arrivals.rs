@@ -3,7 +3,7 @@
 use super::{Phase, Session};
 use crate::mqtt::filter::{ANSWERS_SID, Purpose};
 use crate::mqtt::headers::{self, FROM, RESPONSE, RETAIN};
-use crate::mqtt::message::CERTIFICATES;
+use crate::mqtt::message::{CERTIFICATES, MessageCopy};
 use crate::mqtt::names::{Stream, header};
 use crate::mqtt::outgoing::{Delivery, Receipt};
 use crate::mqtt::packets::Publication;
@@ -20,6 +20,8 @@ const DENIED_DELIVERIES_MAX: u64 = 40;
 pub(crate) struct Arrival<'a> {
     pub(crate) sid: &'a [u8],
     pub(crate) subject: &'a [u8],
+    /// Reply subject, or empty.
+    pub(crate) reply: &'a [u8],
     /// For a message of a consumer: the subject for its acknowledgement, and that in the stream.
     pub(crate) stored: Option<(&'a [u8], &'a [u8])>,
     /// Headers and payload.
@@ -114,6 +116,10 @@ impl Session {
                 self.retained
                     .take_message(parts, &receipt, subject, arrival.body);
             }
+            // The claim has come first, so this command follows those of the will.
+            (Purpose::Will, _) if arrival.reply.starts_with(b"$MQTT.JSA.") => {
+                api.publish(&MessageCopy::new(arrival.reply, &[], b""));
+            }
             (Purpose::Claims, _)
                 if self
                     .claimant
@@ -132,6 +138,7 @@ impl Session {
         let arrival = Arrival {
             sid: ANSWERS_SID,
             subject: reply,
+            reply: b"",
             stored: None,
             body: [b"NATS/1.0 503\r\n\r\n", b""],
         };

@@ -14,7 +14,7 @@ use super::ask::{Ask, Step};
 use super::changes::{self, Asked};
 use super::claim::Claimant;
 use super::control::Control;
-use super::filter::ANSWERS_SID;
+use super::filter::{ANSWERS_SID, WILL_SID};
 use super::headers::{self, FROM};
 use super::incoming::{Incoming, Reply, reply_to};
 use super::message::DeviceMessage;
@@ -304,6 +304,9 @@ impl Session {
         let answer = (Reason::Success, is_present);
         write::connack(&mut around.out.bytes, around.terms.version, answer, offer);
         self.phase = Phase::Connected;
+        if self.will.is_some() {
+            (self.api).subscribe(self.api.names.will().as_bytes(), None, WILL_SID);
+        }
         // The first claim misses a connection that has begun on another server at the same time.
         if self.api.has_peers() && !self.api.names.client_id.is_empty() {
             self.claimant.announce(&mut self.api);
