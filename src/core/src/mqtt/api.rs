@@ -95,6 +95,13 @@ pub(super) struct Config {
     pub(super) inactive_threshold: u64,
 }
 
+/// How far a consumer has delivered.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Delivered {
+    pub(super) consumer_seq: u64,
+}
+
 /// The fields of all answers that a session needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -106,6 +113,7 @@ pub(super) struct Answer<'a> {
     pub(super) duplicate: bool,
     pub(super) message: Option<Found>,
     pub(super) config: Config,
+    pub(super) delivered: Delivered,
     pub(super) num_ack_pending: u64,
     pub(super) num_pending: u64,
     pub(super) push_bound: bool,

@@ -329,6 +329,9 @@ impl Control {
 
     /// Plans what a consumer that exists needs before the session listens to it.
     fn take_consumer(&mut self, around: &Surroundings<'_>, owner: Owner, answer: &Answer<'_>) {
+        if owner.queue().is_none() {
+            (self.record).set_stale(&owner, answer.delivered.consumer_seq);
+        }
         if owner.queue().is_some() {
             // Its deliveries may be open for other members.
             let needed = self.record.threshold(&owner, around.config);

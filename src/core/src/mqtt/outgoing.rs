@@ -13,7 +13,7 @@ use super::ask::Ask;
 use super::message::MessageCopy;
 use super::names::{Stream, header, is_token};
 use super::packets::{Kept, Publication};
-use super::record::{Record, SHARED_PREFIX};
+use super::record::{Consumer, Record, SHARED_PREFIX};
 use super::surroundings::{End, Surroundings};
 use crate::proto::mqtt::Ack;
 use crate::proto::mqtt::write::Head;
@@ -45,6 +45,8 @@ pub(super) struct Receipt<'a> {
     consumer: &'a [u8],
     pub(super) deliveries: u64,
     sequence: u64,
+    /// Number of this delivery among all of the consumer.
+    number: u64,
     /// Number of the consumer's messages behind this one.
     pub(super) left: u64,
 }
@@ -62,12 +64,19 @@ impl<'a> Receipt<'a> {
             consumer: words.next()?,
             deliveries: number(words.next())?,
             sequence: number(words.next())?,
-            left: number(words.nth(2))?,
+            number: number(words.next())?,
+            left: number(words.nth(1))?,
         })
     }
 
     pub(super) fn acknowledge(&self, api: &mut Api) {
         acknowledge(api, self.subject);
+    }
+
+    /// Returns whether the delivery was meant for an earlier connection. If it is still open, the
+    /// consumer repeats it.
+    pub(super) fn is_stale(&self, of: &Consumer) -> bool {
+        self.number <= of.stale_until && self.consumer == of.name.as_bytes()
     }
 
     fn is_shared(&self) -> bool {

@@ -63,6 +63,10 @@ pub(super) struct Consumer {
     #[serde(rename = "durable_name")]
     pub(super) name: Box<str>,
     pub(super) deliver_subject: Box<str>,
+    /// Number of the last delivery before this connection. A partition can delay such a delivery
+    /// until the device has finished its repetition.
+    #[serde(skip)]
+    pub(super) stale_until: u64,
 }
 
 impl Consumer {
@@ -70,6 +74,7 @@ impl Consumer {
         Consumer {
             deliver_subject: format!("$MQTT.sub.{name}").into(),
             name: name.into(),
+            stale_until: 0,
         }
     }
 
@@ -298,6 +303,16 @@ impl Record {
         match owner {
             Owner::Filter(filter, place) => self.filters.get(filter)?.consumers.get(*place),
             Owner::Markers => self.markers.as_ref(),
+        }
+    }
+
+    /// Notes that the deliveries of a consumer up to this `number` were for earlier connections.
+    pub(super) fn set_stale(&mut self, owner: &Owner, number: u64) {
+        if let Owner::Filter(filter, place) = owner
+            && let Some(own) = self.filters.get_mut(filter)
+            && let Some(consumer) = own.consumers.get_mut(*place)
+        {
+            consumer.stale_until = number;
         }
     }
 

@@ -90,7 +90,12 @@ impl Process {
 
     /// Creates the shards, which take their call stacks from `stacks`.
     pub(super) fn start(&mut self, plan: &Plan, rng: &mut Rng, stacks: &mut Vec<DefaultStack>) {
-        let configs = [self.base_config.clone(), self.route_config(plan)].map(Arc::new);
+        let (mut for_clients, for_routes) = (self.base_config.clone(), self.route_config(plan));
+        // A session asks whether its streams can be on other servers.
+        if plan.hosts.len() > 1 && for_clients.other_ports.slot(PortKind::Mqtt).is_some() {
+            for_clients.cluster.clone_from(&for_routes.cluster);
+        }
+        let configs = [for_clients, for_routes].map(Arc::new);
         let cluster_shard = u16::try_from(plan.hosts[self.host].client_shards).expect("few shards");
         let (hash_seed, mutant) = (rng.next(), self.shared.borrow().mutant);
         let has_routes = plan.hosts.len() > 1;

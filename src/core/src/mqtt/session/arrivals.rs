@@ -157,6 +157,9 @@ impl Session {
         let Some((filter, own)) = found.filter(|it| it.1.qos > 0) else {
             return;
         };
+        if own.consumers.iter().any(|it| receipt.is_stale(it)) {
+            return;
+        }
         let subject = subject.strip_prefix(Stream::Messages.prefix().as_bytes());
         if filter.queue().is_some() && subject.is_some_and(|it| !around.may_subscribe(filter, it)) {
             return match receipt.deliveries > DENIED_DELIVERIES_MAX {

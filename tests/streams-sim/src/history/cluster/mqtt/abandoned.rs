@@ -14,7 +14,7 @@ const CLOSE_TIME: Nanos = SECOND / 2;
 const KEEP_ALIVE: Nanos = 12 * SECOND;
 
 /// Time after which a server gives up a request to the streams, with a margin.
-const REQUEST_TIME: Nanos = 6 * SECOND;
+pub(super) const REQUEST_TIME: Nanos = 6 * SECOND;
 
 /// The first accepted connection after an abandoned one.
 #[derive(Clone, Copy)]

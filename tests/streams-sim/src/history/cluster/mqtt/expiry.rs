@@ -2,6 +2,7 @@
 
 use gnatsd_streams::interface::Nanos;
 
+use super::abandoned::REQUEST_TIME;
 use super::connection::Connection;
 use super::health::Health;
 use crate::server::SECOND;
@@ -89,7 +90,10 @@ impl Expiry {
         let [low, high] = [low, high].map(|it| Nanos::from(it) * SECOND);
         // During a fault, the streams can take a connected device for an absent one.
         let absent_from = self.left_at.min(health.calm_until(self.opened_at));
-        let noted_from = health.next_calm(self.left_at, NOTE_TIME);
+        // A connection lasts until its last requests are answered, which a fault can have lost.
+        let is_hit = health.calm_until(self.left_at) < self.left_at + NOTE_TIME;
+        let wait = Nanos::from(is_hit) * REQUEST_TIME;
+        let noted_from = (health.next_calm(self.left_at, wait + NOTE_TIME)).map(|it| it + wait);
         let is_late = noted_from.is_some_and(|it| it + high + NOTICE_TIME < opened_at);
         if now + SLACK < absent_from + low {
             Presence::Kept
