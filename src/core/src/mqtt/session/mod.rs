@@ -129,7 +129,7 @@ impl Session {
             claimant.claim(&mut api);
         }
         let mut control = Control::new(start.is_fresh, wishes, has_id, start.knows_streams);
-        if !config.has_streams && !start.has_leaves && !start.has_routes {
+        if !config.has_streams && !api.has_peers() && !api.is_remote() {
             control.go_without_streams();
         }
         Session {
