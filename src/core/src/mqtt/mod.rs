@@ -1,7 +1,7 @@
 //! The sessions of MQTT clients, which are called *devices*.
 //!
 //! All that outlasts a connection is in five streams of the account, in the format of nats-server.
-//! A [`Session`] is an ordinary client of these streams. It takes packets, messages and the time,
+//! A `Session` is an ordinary client of these streams. It takes packets, messages and the time,
 //! and returns packets and *commands*, which are operations of the NATS protocol. The engine runs
 //! the commands for the connection of the device. A session is plain data, so it moves with that.
 //!
