@@ -40,8 +40,8 @@ impl Permissions {
         }
     }
 
-    /// Applies that rule to a file with a port for MQTT, which gnatsd 1.2.0 does not have either.
-    /// Its author may rely on the other rule, so this causes a warning.
+    /// Lets a missing list allow all subjects, because a file with a port for MQTT is written for
+    /// nats-server. Without that port the list would deny them, so this causes a warning.
     pub(crate) fn allow_missing_lists_for_mqtt(&mut self) {
         self.opened = self.deny_all.clone();
         self.allow_missing_lists();

@@ -35,7 +35,7 @@ pub(super) mod code {
     pub(crate) const NO_STREAM: u32 = 10059;
     pub(crate) const NOT_ENABLED: u32 = 10076;
     pub(crate) const NOT_STORED: u32 = 10077;
-    /// Those for a limit of a stream, an account or a server.
+    /// The errors by which a stream, an account or a server says that a limit is reached.
     pub(crate) const FULL: &[u32] = &[10002, 10023, 10028, 10047, 10054, NOT_STORED];
 }
 
@@ -160,7 +160,7 @@ impl<'a> Answer<'a> {
 struct Request {
     deadline: Time,
     ask: Ask,
-    /// Its command, if it may be sent again.
+    /// The command that sends the request again after a status 503. Empty if it is sent once.
     copy: Box<[u8]>,
     attempt: Attempt,
 }

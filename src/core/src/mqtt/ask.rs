@@ -21,7 +21,7 @@ pub(super) enum Step {
     PurgeHeld,
     /// Asks the timer whether the session has expired.
     CheckTimer,
-    /// Gives the timer the expiry and the will of this connection.
+    /// Stores the session expiry and the delayed will in the consumer that acts on them.
     SetTimer,
     /// Looks for a consumer of the record.
     Check(Owner),

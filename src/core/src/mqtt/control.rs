@@ -333,7 +333,7 @@ impl Control {
             (self.record).set_stale(&owner, answer.delivered.consumer_seq);
         }
         if owner.queue().is_some() {
-            // Its deliveries may be open for other members.
+            // A shared consumer repeats nothing here, because other members may hold its messages.
             let needed = self.record.threshold(&owner, around.config);
             let life = Duration::from_nanos(answer.config.inactive_threshold);
             if !life.is_zero() && needed.is_some_and(|it| life < it) {

@@ -22,7 +22,7 @@ const SHARED_WINDOWS: u32 = 8;
 pub(super) const SHARED_PREFIX: &str = "share_";
 /// Most bytes that a record needs for a consumer, besides the subject of its filter.
 const CONSUMER_BYTES: usize = 320;
-/// The same for the options of a filter.
+/// Most bytes that a record needs for the options of a filter, besides the filter itself.
 const EXTRAS_BYTES: usize = 72;
 
 /// The use of a consumer in its session.

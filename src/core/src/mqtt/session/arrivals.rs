@@ -90,7 +90,7 @@ impl Session {
         }
     }
 
-    /// Takes a message for a subscription that is not direct.
+    /// Handles a message for the session itself: an answer, a stored message or a takeover.
     pub(crate) fn receive(&mut self, around: &mut Surroundings<'_>, arrival: &Arrival<'_>) {
         let stored = arrival
             .stored
@@ -133,7 +133,7 @@ impl Session {
         }
     }
 
-    /// Takes the status 503 for the request with this reply subject.
+    /// Handles the news that nobody has received the request with this `reply` subject.
     pub(crate) fn take_silence(&mut self, around: &mut Surroundings<'_>, reply: &[u8]) {
         let arrival = Arrival {
             sid: ANSWERS_SID,
@@ -145,7 +145,7 @@ impl Session {
         self.receive(around, &arrival);
     }
 
-    /// Takes a message of the consumer of a filter.
+    /// Passes a stored message for `filter` on to the device, unless that must not get it.
     fn deliver(
         &mut self,
         around: &mut Surroundings<'_>,

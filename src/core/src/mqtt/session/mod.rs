@@ -33,7 +33,7 @@ use crate::time::Time;
 /// Time between two checks that the consumers still exist. One can be deleted while its device is
 /// cut off from the streams, which must not look like a quiet topic.
 const WATCH_INTERVAL: Duration = CLEAN_THRESHOLD;
-/// The same for a session with a short expiry, whose timer can end it sooner.
+/// Shortest time between two such checks, for a session that expires soon after it is cut off.
 const WATCH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 /// What a session begins with.

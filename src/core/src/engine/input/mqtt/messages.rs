@@ -243,7 +243,7 @@ impl FromDevice<'_> {
 /// Returns whether any device could publish a message, if it has the permission. Its subject is
 /// empty if a mapping drops it.
 ///
-/// Nobody expects that a device can manage streams, so a deny list would rarely forbid that.
+/// The JetStream API is refused here, because permissions for devices rarely deny it.
 #[inline]
 fn is_ordinary(message: &DeviceMessage<'_>) -> bool {
     let is_protected = |it: &[u8]| {
