@@ -140,7 +140,7 @@ JOBS = [
         CARGO_PROFILE_RELEASE_DEBUG=false \\
             cargo install --locked --git "file://$PWD" --rev {RELEASED} --root target/{RELEASED} gnatsd
         python3 -B {SUITES}/released/rolling.py "$PWD/target/{RELEASED}/bin/gnatsd" {SERVER}""", ("release",), PLACES,
-        only_with=f"{SUITES}/released/rolling.py", only_by_name=True),
+        only_with=f"{SUITES}/released/rolling.py", only_by_name=True, seconds_max=3600),
     suite("replicas", *(f"scenarios/cluster/run.py --jobs 12 -- {extra}" for extra in BOTH)),
     suite("jetstream", *(f"scenarios/jetstream/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     # crash.py skips the modes that need to mount a disk, if the machine does not allow that.

@@ -14,6 +14,10 @@ from collections.abc import Iterator
 PLACES = 2
 # Number of lines that are shown from the end of the log of a failed job.
 SHOWN_LINES = 150
+# Seconds after which a job is ended, so that one which hangs leaves time for the others and for the report.
+SECONDS_MAX = 1800
+# Line with which Cargo names a test that is slow, or hangs.
+SLOW_TEST = re.compile(r"^test (\S+) has been running for over", re.MULTILINE)
 # Line with which a check says that this machine cannot run it.
 SKIP = re.compile(r"(?i)^(?!\+|test ).*(skipped(,|:| on)|not installed|cannot be installed).*|^skip\b.*", re.MULTILINE)
 
@@ -42,6 +46,8 @@ class Job:
     after: tuple[str, ...] = ()
     # Whether a run of all jobs leaves this one out.
     only_by_name: bool = False
+    # Time limit of a job that waits. One that computes has none, because its time depends on the other jobs.
+    seconds_max: float = SECONDS_MAX
 
 
 @dataclasses.dataclass
@@ -60,6 +66,11 @@ def with_needs(jobs: list[Job], names: set[str]) -> list[Job]:
         if job.name in names:
             names = names | set(job.needs)
     return [job for job in jobs if job.name in names]
+
+
+def unfinished_tests(log: str) -> list[str]:
+    """Returns the slow tests that have no result in a log."""
+    return [name for name in SLOW_TEST.findall(log) if f"test {name} ... " not in log]
 
 
 class Runner:
@@ -127,6 +138,9 @@ class Runner:
 
     def _start(self, job: Job) -> None:
         command = ["nice", "-n", str(self._niceness(job)), "bash", "-euxo", "pipefail", "-c", job.commands]
+        if job.queue is Queue.WAITS:
+            # The signal goes to the whole process group, and so to the servers of the job.
+            command = ["timeout", "--verbose", "--signal=KILL", str(job.seconds_max), *command]
         with self._log(job).open("wb") as log:
             # In a session of its own, the job would get an equal share of the CPUs despite its niceness.
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0)
@@ -151,7 +165,9 @@ class Runner:
         for job in self._jobs:
             if self._verdict(job.name) == "FAILED":
                 yield f"\n=== end of {self._log(job)}"
-                yield from self._log(job).read_text(errors="replace").splitlines()[-SHOWN_LINES:]
+                log = self._log(job).read_text(errors="replace")
+                yield from log.splitlines()[-SHOWN_LINES:]
+                yield from (f"{job.name}: the test {name} did not end" for name in unfinished_tests(log))
             elif self._verdict(job.name) == "passed":
                 yield from (f"{job.name}: {it[0]}" for it in SKIP.finditer(self._log(job).read_text(errors="replace")))
         yield f"\n{'job':18} {'verdict':8} {'start s':>8} {'elapsed s':>10} {'CPU s':>6}"

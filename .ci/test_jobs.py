@@ -27,6 +27,16 @@ class RunnerTest(unittest.TestCase):
         self.assertFalse(has_passed)
         self.assertRegex(output, r"(?s)\nthe reason\n.*\na +FAILED.*\nb +FAILED.*\nc +not run.*\nd +passed")
 
+    def test_job_that_hangs_is_ended_and_its_test_is_named(self) -> None:
+        slow = "printf 'test %s has been running for over 60 seconds\\n' slow hung; echo test slow ... ok"
+        has_passed, output = run(
+            Job("a", Queue.WAITS, f"{slow}\nsleep 600", seconds_max=2),
+            Job("b", Queue.WAITS, "true", after=("a",)),
+        )
+        self.assertFalse(has_passed)
+        self.assertRegex(output, r"(?s)\na: the test hung did not end\n.*\nb +passed")
+        self.assertNotIn("the test slow", output)
+
     def test_unknown_need_is_a_failure(self) -> None:
         self.assertFalse(run(Job("a", Queue.WAITS, "true", needs=("typo",)))[0])
 

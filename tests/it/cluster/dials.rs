@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use gnatsd_core::port::PortKind;
 use gnatsd_support::cluster::{cluster_conf, member, member_with_routes};
 use gnatsd_support::{
-    RawClient, Server, heavy, is_soak_run, long, on_shards, reserve_port, wait_until,
+    RawClient, Server, accept, heavy, is_soak_run, long, on_shards, reserve_port, wait_until,
 };
 
 use super::{EVENT_TIMEOUT, Group, time_to_complete, wait_complete};
@@ -102,10 +102,9 @@ fn r8_silent_servers_are_given_up() {
         let urls = [format!("nats-route://{address}")];
         let begin = Instant::now();
         let server = member_with_routes(driver, &urls, "").cores(cores).start();
-        let first = listener.accept().expect("the first connection").0;
-        let second = listener.accept().expect("another connection").0;
+        let both: [TcpStream; 2] = [accept(&listener), accept(&listener)];
         let took = begin.elapsed();
-        drop((first, second));
+        drop(both);
         println!("R8 {} x{cores}: given up after {took:.1?}", driver.name());
         let limit = long(EVENT_TIMEOUT, SILENCE_MAX * 3);
         assert!(took >= SILENCE_MAX / 2 && took < limit, "{took:?}");
@@ -175,7 +174,7 @@ fn reports_of_members_at_own_ports_are_not_dialled() {
             ));
         }
         // The server has read all reports when it dials the last address.
-        let _dialled = listener.accept().expect("a connection");
+        let _dialled: TcpStream = accept(&listener);
         let is_dial = |line: &&str| line.contains("Trying to connect to route");
         let mut dials = Vec::new();
         wait_until(EVENT_TIMEOUT, "the line about the last address", || {

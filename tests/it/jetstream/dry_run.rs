@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use gnatsd_support::Members;
+use gnatsd_support::load::StopOnDrop;
 
 use super::go_cluster::{go_files, volumes_of};
 use super::takeover::store_of;
@@ -85,9 +86,8 @@ fn files_that_come_and_go_refuse_no_stream() {
                 fs::rename(&hidden, &shown).unwrap();
             }
         });
-        let results = [(); 10].map(|()| check("-sd", store.0.path()));
-        is_done.store(true, Relaxed);
-        results
+        let _done = StopOnDrop(&is_done);
+        [(); 10].map(|()| check("-sd", store.0.path()))
     });
     for result in results {
         result.expect(0, &["streams: 1, refused: 0"]);

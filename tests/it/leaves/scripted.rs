@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 
-use gnatsd_support::{Driver, RawClient, Server, TIMEOUT};
+use gnatsd_support::{Driver, RawClient, Server, accept};
 use serde_json::json;
 
 use super::pair::{client, hub, url};
@@ -16,9 +16,7 @@ fn dialled(conf: &str) -> (Server, BufReader<TcpStream>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let conf = conf.replace("@PEER@", &listener.local_addr().unwrap().to_string());
     let server = Server::with(Driver::Epoll).conf(&conf).start();
-    let (stream, _) = listener.accept().unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    (server, BufReader::new(stream))
+    (server, BufReader::new(accept(&listener)))
 }
 
 /// Sends `text`, and returns the next line that has this `start`.

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::unix::net::{UnixDatagram, UnixListener};
+use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::process::{Command, Output};
 
 use gnatsd_support::{Driver, Server, both_drivers, reserve_port, wait_until};
@@ -68,9 +68,7 @@ fn assert_local_format(line: &str, priority: &str, server: &Server) {
 }
 
 fn accept(listener: &TcpListener) -> BufReader<TcpStream> {
-    let (stream, _) = listener.accept().unwrap();
-    stream.set_read_timeout(Some(LOG_TIMEOUT)).unwrap();
-    BufReader::new(stream)
+    BufReader::new(gnatsd_support::accept(listener))
 }
 
 #[test]
@@ -167,8 +165,7 @@ fn unix_socket() {
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
         let mut server = start(driver, &format!("unix://{}", path.display()));
-        let (stream, _) = listener.accept().unwrap();
-        stream.set_read_timeout(Some(LOG_TIMEOUT)).unwrap();
+        let stream: UnixStream = gnatsd_support::accept(&listener);
         server.signal(Signal::USR1);
         let line = find_line(BufReader::new(stream), REOPEN_IGNORED);
         assert_local_format(&line, "<5>", &server);

@@ -42,12 +42,9 @@ fn account_server() -> (Answers, String) {
             let key = head[0]
                 .trim_start_matches("GET /jwt/")
                 .trim_end_matches(" HTTP/1.1");
-            match served
-                .lock()
-                .unwrap()
-                .get(key)
-                .map_or("HTTP/1.1 404 No\r\n\r\n", |it| it)
-            {
+            let answer = served.lock().unwrap().get(key).cloned();
+            stream.set_write_timeout(Some(TIMEOUT)).unwrap();
+            match answer.as_deref().unwrap_or("HTTP/1.1 404 No\r\n\r\n") {
                 "" => unanswered.push(stream),
                 answer => drop(stream.write_all(answer.as_bytes())),
             }

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::net::TcpStream;
 
-use gnatsd_support::{Server, both_drivers, builder};
+use gnatsd_support::{Server, TIMEOUT, both_drivers, builder};
 use serde_json::Value;
 
 /// INFO fields that a server without authentication, TLS and cluster must omit.
@@ -27,6 +27,7 @@ const ABSENT_FIELDS: [&str; 12] = [
 /// Connects without sending anything and returns the first line from the server.
 fn read_first_line(server: &Server) -> String {
     let mut stream = TcpStream::connect(server.address()).expect("connect");
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut line = Vec::new();
     let mut byte = [0];
     while line.last() != Some(&b'\n') {

@@ -7,9 +7,9 @@ use std::process::{Child, Command, Stdio};
 use super::server::Server;
 
 /// Program that holds the threads in its arguments with `ptrace` until its input ends. The call
-/// would need `unsafe` code in Rust.
+/// would need `unsafe` code in Rust. A killed server ends only when the holder has reaped them.
 const HOLDER: &str = "
-import ctypes, os, sys
+import ctypes, os, sys, threading
 SEIZE, INTERRUPT, ALL_THREADS = 0x4206, 0x4207, 0x40000000
 ptrace = ctypes.CDLL(None).ptrace
 ptrace.argtypes = [ctypes.c_long] * 4
@@ -17,6 +17,13 @@ for thread in map(int, sys.argv[1:]):
     if ptrace(SEIZE, thread, 0, 0) or ptrace(INTERRUPT, thread, 0, 0):
         sys.exit()
     os.waitpid(thread, ALL_THREADS)
+def reap():
+    try:
+        while True:
+            os.waitpid(-1, ALL_THREADS)
+    except ChildProcessError:
+        pass
+threading.Thread(target=reap, daemon=True).start()
 os.write(1, b'1')
 sys.stdin.read()
 ";

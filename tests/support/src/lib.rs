@@ -28,7 +28,7 @@
 //! | `http` | GET requests to the monitoring port |
 //! | `ports` | ports for servers that start again, or that others must know before |
 //! | `process` | CPU time, memory and file descriptors of a process |
-//! | `wait` | waits for a condition |
+//! | `wait` | waits for a condition or a connection |
 //!
 //! # Environment variables
 //! - `GNATSD_TEST_ALL=1` selects the second tier, which runs each test with all its combinations
@@ -88,5 +88,5 @@ pub use ports::reserve_port;
 pub use server::Server;
 pub use soak::{Case, is_soak_run, long};
 pub use times::Times;
-pub use wait::{TIMEOUT, wait_until};
+pub use wait::{TIMEOUT, accept, wait_until};
 pub use wire::TlsClient;

@@ -1,7 +1,10 @@
 //! Waits for a condition with a timeout, so that tests need no fixed sleeps.
 
+use std::os::fd::AsFd;
 use std::thread;
 use std::time::{Duration, Instant};
+
+use socket2::{SockRef, Socket};
 
 /// Default timeout for an expected event, such as a reply or a log line.
 ///
@@ -31,6 +34,20 @@ pub fn wait_until(limit: Duration, what: &str, mut condition: impl FnMut() -> bo
         thread::sleep(pause.min(limit - spent));
         pause = (pause * 2).min(PAUSE_MAX);
     }
+}
+
+/// Returns the next connection of `listener`. Its reads have a timeout.
+///
+/// # Panics
+/// Panics if none comes within [`TIMEOUT`].
+#[track_caller]
+pub fn accept<T: From<Socket>>(listener: &impl AsFd) -> T {
+    let listener = SockRef::from(listener);
+    // Linux applies this timeout to `accept`, and passes it on to TCP connections only.
+    listener.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let (socket, _) = listener.accept().expect("a connection");
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.into()
 }
 
 #[cfg(test)]
