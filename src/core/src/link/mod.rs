@@ -10,6 +10,9 @@
 //! A link of the streams also receives its own messages and the status 503, and its answers are not
 //! mapped. It may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a
 //! message is routed by its published subject, but its receivers see `subject`.
+//!
+//! A link can *withdraw* a subscription: other servers learn of its end, but it still gets the
+//! messages that they have sent before. See [`WITHDRAWAL`].
 
 pub mod dead_letter;
 pub mod members;
@@ -18,6 +21,10 @@ pub mod protocol;
 /// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be reported at once.
 /// Smaller amounts may wait for the next [hand-over](self).
 pub const TAKEN_BYTES_UNREPORTED_MAX: usize = 64 << 10;
+
+/// Maximum in the UNSUB of a link that only [withdraws](self) the subscription. A further UNSUB
+/// ends it.
+pub const WITHDRAWAL: u64 = 999_999_999;
 
 /// Identifier of a link among those of its owner. It is never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

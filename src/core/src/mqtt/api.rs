@@ -1,4 +1,7 @@
 //! The commands of a session, and its open requests to the streams.
+//!
+//! Requests outlast the handover of a leader. A message that no stream has taken is sent again, in
+//! its order. An [idempotent](Ask::is_idempotent) request is sent again if it gets no answer.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +24,8 @@ use crate::time::Time;
 const DOUBT_TIME: Duration = Duration::from_secs(1);
 /// Pause before a request is sent again that no stream has taken.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// End of the reply subject in the copy of an idempotent request.
+const COPY_MARK: &[u8] = b"c";
 /// Bytes of the copies of requests from which the device waits.
 const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -160,7 +165,7 @@ impl<'a> Answer<'a> {
 struct Request {
     deadline: Time,
     ask: Ask,
-    /// The command that sends the request again after a status 503. Empty if it is sent once.
+    /// The command that sends the request again. Empty if it is sent once.
     copy: Box<[u8]>,
     attempt: Attempt,
 }
@@ -171,6 +176,25 @@ enum Attempt {
     /// No stream has taken it, as while a leader hands over.
     Due,
     Repeated,
+    /// It has got no answer, and is sent for the last time. Only the answer to that counts, because
+    /// the copy could otherwise take effect after the next messages of the device.
+    Last,
+}
+
+impl Request {
+    fn repeat(&mut self, attempt: Attempt, commands: &mut Vec<u8>) {
+        self.attempt = attempt;
+        commands.extend_from_slice(&self.copy);
+    }
+
+    /// Returns the time of the [last attempt](Attempt::Last), which is after a fifth of `timeout`.
+    fn last_attempt_at(&self, timeout: Duration) -> Time {
+        let is_sent = matches!(self.attempt, Attempt::First | Attempt::Repeated);
+        match is_sent && !self.copy.is_empty() && self.ask.is_idempotent() {
+            true => Time(self.deadline.0 - (timeout * 4 / 5).as_nanos() as u64),
+            false => Time::NEVER,
+        }
+    }
 }
 
 /// The client's side of the JetStream API.
@@ -299,8 +323,9 @@ impl Api {
         self.command(|out, _| out.extend([b"UNSUB ", sid].concat()));
     }
 
-    /// Publishes a message. Its reply subject is that of the request with this `number`, if any.
-    fn write(&mut self, message: &MessageCopy<'_>, number: Option<u64>) {
+    /// Publishes a message. Its reply subject is that of a `request` with a number and a mark, if
+    /// there is one.
+    fn write(&mut self, message: &MessageCopy<'_>, request: Option<(u64, &[u8])>) {
         let lines_len: usize = message.lines.iter().map(|it| it.len()).sum();
         let [start, end] = [START, LINE_END].map(|it| if lines_len > 0 { it } else { b"" });
         let headers_len = start.len() + lines_len + end.len();
@@ -312,9 +337,10 @@ impl Api {
                 .iter()
                 .for_each(|it| out.extend_from_slice(it));
             out.push(b' ');
-            if let Some(number) = number {
+            if let Some((number, mark)) = request {
                 out.extend_from_slice(inbox.as_bytes());
                 put_number(out, number);
+                out.extend_from_slice(mark);
                 out.push(b' ');
             } else if !message.reply.is_empty() {
                 out.extend_from_slice(message.reply);
@@ -347,23 +373,38 @@ impl Api {
         message: &MessageCopy<'_>,
     ) -> u64 {
         let number = self.first + self.requests.len() as u64;
-        let start = self.commands.len();
-        self.write(message, Some(number));
-        let may_repeat = self.has_peers
-            && (ask.is_stored() || matches!(ask, Ask::Settle(_, true) | Ask::Leave(_)));
-        let copy = Box::from(if may_repeat {
-            &self.commands[start..]
-        } else {
-            &[]
-        });
-        self.copy_bytes += <[u8]>::len(&copy);
-        self.requests.push_back(Some(Request {
-            deadline: around.now + around.config.api_timeout,
+        let (start, timeout) = (self.commands.len(), around.config.api_timeout);
+        let mut request = Request {
+            deadline: around.now + timeout,
             ask,
-            copy,
+            copy: Box::default(),
             attempt: Attempt::First,
-        }));
+        };
+        if self.has_peers && request.ask.is_idempotent() {
+            self.write(message, Some((number, COPY_MARK)));
+            request.copy = self.commands.split_off(start).into();
+            self.retry_at = self.retry_at.min(request.last_attempt_at(timeout));
+        }
+        self.write(message, Some((number, b"")));
+        if let Some(stream) = request.ask.stream().filter(|_| self.has_peers) {
+            request.copy = self.commands[start..].into();
+            if self.is_repeating(stream) {
+                self.commands.truncate(start);
+                request.attempt = Attempt::Due;
+                self.retries += 1;
+                self.retry_at = self.retry_at.min(around.now + RETRY_PAUSE);
+            }
+        }
+        self.copy_bytes += request.copy.len();
+        self.requests.push_back(Some(request));
         number
+    }
+
+    /// Returns whether a message for `stream` is past its first attempt.
+    fn is_repeating(&self, stream: Stream) -> bool {
+        let is_repeated =
+            |it: &Request| it.attempt != Attempt::First && it.ask.stream() == Some(stream);
+        self.retries > 0 && self.requests.iter().flatten().any(is_repeated)
     }
 
     /// Sends a request such as `STREAM.INFO.A` to the API, and returns its number.
@@ -447,17 +488,36 @@ impl Api {
         subject: &[u8],
         [headers, payload]: [&'a [u8]; 2],
     ) -> Option<(Ask, Answer<'a>)> {
-        let number = subject.strip_prefix(self.inbox.as_bytes())?;
-        let number = str::from_utf8(number).ok()?.parse().ok()?;
+        let token = subject.strip_prefix(self.inbox.as_bytes())?;
+        let of_copy = token.strip_suffix(COPY_MARK);
+        let number = str::from_utf8(of_copy.unwrap_or(token)).ok()?;
+        let number = number.parse().ok()?;
         let request = self.slot(number)?.as_mut()?;
-        let (is_stored, answer) = (request.ask.is_stored(), Answer::parse(headers, payload));
+        if request.attempt == Attempt::Last && of_copy.is_none() {
+            return None;
+        }
+        let (stream, answer) = (request.ask.stream(), Answer::parse(headers, payload));
+        let may_repeat = !request.copy.is_empty() && request.ask.waits_for_leader();
         let is_harmless = matches!(request.ask, Ask::Leave(_));
         let is_untaken = |it: &Error| it.is_status(503) || is_harmless && it.code == 503;
-        if !request.copy.is_empty() && answer.error.as_ref().is_some_and(is_untaken) {
+        if may_repeat && answer.error.as_ref().is_some_and(is_untaken) {
             let is_first = mem::replace(&mut request.attempt, Attempt::Due) == Attempt::First;
             self.retries += usize::from(is_first);
             self.retry_at = self.retry_at.min(now + RETRY_PAUSE);
             return None;
+        }
+        let is_stored = stream.is_some();
+        if is_stored && request.attempt != Attempt::First {
+            // The stream has a leader again.
+            let is_next =
+                |it: &&mut Request| it.attempt == Attempt::Due && it.ask.stream() == stream;
+            let later = self
+                .requests
+                .iter_mut()
+                .skip((number - self.first) as usize + 1);
+            for request in later.flatten().filter(is_next) {
+                request.repeat(Attempt::Repeated, &mut self.commands);
+            }
         }
         let is_own = answer.domain == *self.names.domain;
         match answer.error {
@@ -488,19 +548,29 @@ impl Api {
             .fold(self.retry_at, Time::min)
     }
 
-    /// Sends the requests again whose pause is over.
-    pub(super) fn retry(&mut self, now: Time) {
-        if self.retry_at <= now {
-            self.retry_at = Time::NEVER;
-            for request in self
-                .requests
-                .iter_mut()
-                .flatten()
-                .filter(|it| it.attempt == Attempt::Due)
-            {
-                request.attempt = Attempt::Repeated;
-                self.commands.extend_from_slice(&request.copy);
+    /// Sends the requests again whose pause is over. Each stream gets only its oldest message,
+    /// because a new leader could subscribe between two of them.
+    pub(super) fn retry(&mut self, around: &Surroundings<'_>) {
+        let (now, timeout) = (around.now, around.config.api_timeout);
+        if self.retry_at > now {
+            return;
+        }
+        self.retry_at = Time::NEVER;
+        let mut tried = Vec::new();
+        for request in self.requests.iter_mut().flatten() {
+            let stream = request.ask.stream();
+            let is_oldest = stream.is_none_or(|it| !tried.contains(&it));
+            tried.extend(stream.filter(|_| is_oldest && request.attempt != Attempt::First));
+            if request.attempt == Attempt::Due && is_oldest {
+                request.repeat(Attempt::Repeated, &mut self.commands);
+            } else if request.last_attempt_at(timeout) <= now {
+                self.retries += usize::from(request.attempt == Attempt::First);
+                request.repeat(Attempt::Last, &mut self.commands);
             }
+            self.retry_at = self.retry_at.min(match request.attempt {
+                Attempt::Due => now + RETRY_PAUSE,
+                _ => request.last_attempt_at(timeout).max(now + RETRY_PAUSE),
+            });
         }
     }
 

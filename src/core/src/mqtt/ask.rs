@@ -101,12 +101,37 @@ pub(super) enum Ask {
 }
 
 impl Ask {
-    /// Returns whether the request is a message for a stream, which a stream in another domain can
-    /// answer, too.
-    pub(super) fn is_stored(&self) -> bool {
+    /// Returns the stream that stores the request, if that is a message. A stream in another domain
+    /// can answer it, too.
+    pub(super) fn stream(&self) -> Option<Stream> {
         match self {
-            Ask::Store(..) | Ask::Hold(..) | Ask::Remove(_) | Ask::Mark(_) => true,
-            Ask::Step(step) => matches!(**step, Step::Save),
+            Ask::Store(_, stream) => Some(*stream),
+            Ask::Hold(..) => Some(Stream::Held),
+            Ask::Remove(_) => Some(Stream::Retained),
+            Ask::Mark(_) => Some(Stream::Markers),
+            Ask::Step(step) if matches!(**step, Step::Save) => Some(Stream::Sessions),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the request is sent again after the status 503.
+    pub(super) fn waits_for_leader(&self) -> bool {
+        self.stream().is_some() || matches!(self, Ask::Settle(_, true) | Ask::Leave(_))
+    }
+
+    /// Returns whether the request is a change that can be made twice. A handover of the leader can
+    /// drop it without an answer. The streams themselves repeat what only reads.
+    pub(super) fn is_idempotent(&self) -> bool {
+        match self {
+            Ask::DeleteHeld(_) | Ask::Settle(_, true) | Ask::Leave(_) => true,
+            Ask::Step(step) => matches!(
+                **step,
+                Step::DeleteRecord(_)
+                    | Step::PurgeHeld
+                    | Step::SetTimer
+                    | Step::Create(_)
+                    | Step::Delete(..)
+            ),
             _ => false,
         }
     }

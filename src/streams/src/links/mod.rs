@@ -8,6 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use gnatsd_core::link::WITHDRAWAL;
 use gnatsd_core::link::members::LATE_MARK;
 
 pub(crate) use self::barrier::Barrier;
@@ -408,6 +409,12 @@ impl Links {
 
     pub(crate) fn unsubscribe(&self, link: LinkId, address: Address) {
         self.send(link, format!("UNSUB {}\r\n", address.sid()).into());
+    }
+
+    /// Ends a subscription for the other servers. Their earlier messages still arrive.
+    pub(crate) fn withdraw(&self, link: LinkId, address: Address) {
+        let sid = address.sid();
+        self.send(link, format!("UNSUB {sid} {WITHDRAWAL}\r\n").into());
     }
 
     pub(crate) fn ping(&self, link: LinkId) -> Ping {

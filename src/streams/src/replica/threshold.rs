@@ -3,6 +3,10 @@
 //! A message can reach several members. A new leader must not handle a late copy of one that its
 //! predecessor has handled, so it lets all input pass that the routes have sent before its
 //! election.
+//!
+//! A server drops a message of a route that has no subscriber, and sends no status. An old leader
+//! therefore unsubscribes only when no route brings further messages. Each one is then either
+//! stored, or gets the status 503 from the server of its publisher.
 
 use super::home::Home;
 use crate::api::SECOND;
@@ -17,6 +21,8 @@ pub(super) struct Threshold {
     term: u64,
     /// `None` on a server without routes.
     entry: Option<Barrier>,
+    /// The PING behind the last message that other servers send in a reign.
+    withdrawal: Option<Ping>,
     /// The PING behind the last message of a reign.
     exit: Option<Ping>,
     /// Whether the PONG of `exit` had arrived before the last turn.
@@ -39,6 +45,7 @@ impl Threshold {
                 ..Self::default()
             };
         }
+        self.withdrawal = None;
         self.exit = None;
         self.was_exit_confirmed = false;
         let has_passed = self
@@ -89,10 +96,14 @@ impl Threshold {
     /// A turn of the stream must precede each call.
     pub(super) fn may_exit(&mut self, stream: &mut Stream, home: &Home) -> bool {
         let links = home.account.services().links();
+        links.wake_on_room();
         if self.entry.is_some() && self.exit.is_none() {
+            self.withdrawal = self.withdrawal.or_else(|| stream.withdraw());
+            if self.withdrawal.is_some_and(|it| !links.is_confirmed(it)) {
+                return false;
+            }
             self.exit = stream.stop_listening();
         }
-        links.wake_on_room();
         let Some(exit) = self.exit else {
             return true;
         };

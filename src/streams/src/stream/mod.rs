@@ -816,6 +816,14 @@ impl Stream {
         self.committer.gate().send_farewells();
     }
 
+    /// Lets the other servers send no further messages to a leader that steps down. Those on their
+    /// way have reached this server before the PONG counts.
+    pub(crate) fn withdraw(&self) -> Option<Ping> {
+        self.subscriptions.withdraw(&self.account);
+        let link = self.account.links()?.files;
+        Some(self.account.services().links().ping(link))
+    }
+
     /// Ends the subscriptions of a leader that steps down. No message follows the PONG.
     pub(crate) fn stop_listening(&mut self) -> Option<Ping> {
         self.unsubscribe();

@@ -487,7 +487,7 @@ impl Session {
         {
             self.take_answer(around, ask, &answer);
         }
-        self.api.retry(around.now);
+        self.api.retry(around);
         if self.is_ending() {
             return;
         }
