@@ -95,7 +95,11 @@ impl Kept {
 /// Buffers for the parts of a PUBLISH.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Encoder {
+    /// The last subject that has had a topic, or empty. All receivers of a message need the same.
+    subject: Vec<u8>,
+    /// The topic for `subject`.
     topic: Vec<u8>,
+    response_topic: Vec<u8>,
     properties: Vec<u8>,
 }
 
@@ -115,11 +119,20 @@ impl Encoder {
         {
             self.set_properties((terms, now), head, message)?;
         }
-        self.topic.clear();
-        topic::push_topic(&mut self.topic, message.subject)?;
+        if self.subject.is_empty() || self.subject != message.subject {
+            self.set_topic(message.subject)?;
+        }
         let properties = (terms.version == Version::V5).then_some(&self.properties[..]);
         let (len, max) = (message.payload.len(), terms.packet_bytes_max as usize);
         write::publish_head(out, head, (&self.topic, properties), len, max)
+    }
+
+    fn set_topic(&mut self, subject: &[u8]) -> Option<()> {
+        self.subject.clear();
+        self.topic.clear();
+        topic::push_topic(&mut self.topic, subject)?;
+        self.subject.extend_from_slice(subject);
+        Some(())
     }
 
     fn set_properties(
@@ -141,11 +154,11 @@ impl Encoder {
             headers::push_properties(out, message.headers);
             Property::SubscriptionId.push(out, Value::Number(message.filter_id));
             let reply = Some(message.reply).filter(|it| !it.is_empty());
-            self.topic.clear();
+            self.response_topic.clear();
             if let Some(reply) = reply.or_else(|| header(message.headers, RESPONSE))
-                && topic::push_topic(&mut self.topic, reply).is_some()
+                && topic::push_topic(&mut self.response_topic, reply).is_some()
             {
-                let text = str::from_utf8(&self.topic).ok()?;
+                let text = str::from_utf8(&self.response_topic).ok()?;
                 Property::ResponseTopic.push(out, Value::Text(text));
             }
         }

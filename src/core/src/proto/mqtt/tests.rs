@@ -145,6 +145,17 @@ proptest! {
     }
 
     #[test]
+    fn tables_agree_with_the_general_translation(text in "[a/.]{0,3}[\\x00-\\x{a0}]?[a/.]{0,3}") {
+        let run = |push: &dyn Fn(&mut Vec<u8>) -> Option<()>| {
+            let mut out = Vec::new();
+            push(&mut out).map(|()| out)
+        };
+        prop_assert_eq!(subject(&text), run(&|it| topic::push_any_subject(it, &text)));
+        let fast = run(&|it| topic::push_topic(it, text.as_bytes()));
+        prop_assert_eq!(fast, run(&|it| topic::push_any_topic(it, text.as_bytes())));
+    }
+
+    #[test]
     fn written_message_is_parsed(len in prop_oneof![110..130usize, 16_365..16_390usize], is_v5: bool) {
         let (version, bytes) = if is_v5 { (V5, Some(&b"\x03\0\x01x"[..])) } else { (V3, None) };
         let (mut packet, head) = (Vec::new(), write::Head::default());

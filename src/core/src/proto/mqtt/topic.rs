@@ -24,6 +24,38 @@ const ESCAPES: [(u8, &[u8]); 4] = [
     (b'>', b"/3E"),
 ];
 
+/// The byte of a subject for each byte of a topic. 0 stands for one that needs more than that.
+static SUBJECT_BYTES: [u8; 256] = byte_map(b'/', b'.', b". *>");
+/// The byte of a topic for each byte of a subject. 0 stands for one that needs more than that.
+static TOPIC_BYTES: [u8; 256] = byte_map(b'.', b'/', b"/+#");
+
+/// Returns a table that replaces a `separator`, and keeps the printable bytes that are not `odd`.
+const fn byte_map(separator: u8, replacement: u8, mut odd: &[u8]) -> [u8; 256] {
+    let (mut map, mut byte) = ([0; 256], b' ');
+    while byte <= b'~' {
+        map[byte as usize] = byte;
+        byte += 1;
+    }
+    while let [byte, rest @ ..] = odd {
+        (map[*byte as usize], odd) = (0, rest);
+    }
+    map[separator as usize] = replacement;
+    map
+}
+
+/// Appends `text` as a `map` translates it. Returns `false`, and appends nothing, if the map lacks
+/// a byte.
+#[inline]
+fn push_mapped(out: &mut Vec<u8>, text: &[u8], map: &[u8; 256]) -> bool {
+    let start = out.len();
+    out.extend(text.iter().map(|&byte| map[usize::from(byte)]));
+    let is_complete = memchr::memchr(0, &out[start..]).is_none();
+    if !is_complete {
+        out.truncate(start);
+    }
+    is_complete
+}
+
 /// Returns `None` if the level has a control character, which could end a protocol line.
 #[inline]
 fn push_level(out: &mut Vec<u8>, level: &[u8]) -> Option<()> {
@@ -47,6 +79,16 @@ fn levels(topic: &str) -> impl Iterator<Item = &[u8]> {
 /// Appends the subject for a topic. Returns `None` if there is none.
 #[inline]
 pub fn push_subject(out: &mut Vec<u8>, topic: &str) -> Option<()> {
+    let has_empty_level =
+        topic.is_empty() || topic.starts_with('/') || topic.ends_with('/') || topic.contains("//");
+    match !has_empty_level && push_mapped(out, topic.as_bytes(), &SUBJECT_BYTES) {
+        true => Some(()),
+        false => push_any_subject(out, topic),
+    }
+}
+
+/// Works like [`push_subject`], level by level.
+pub(super) fn push_any_subject(out: &mut Vec<u8>, topic: &str) -> Option<()> {
     for level in levels(topic) {
         push_level(out, level)?;
         out.push(b'.');
@@ -77,6 +119,14 @@ pub fn pattern(filter: &str) -> Option<Vec<u8>> {
 /// client would close its connection for it.
 #[inline]
 pub fn push_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
+    match !subject.is_empty() && push_mapped(out, subject, &TOPIC_BYTES) {
+        true => Some(()),
+        false => push_any_topic(out, subject),
+    }
+}
+
+/// Works like [`push_topic`], token by token.
+pub(super) fn push_any_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
     for mut token in tokens(subject) {
         while let Some(slash) = token.iter().position(|&byte| byte == b'/') {
             out.extend_from_slice(&token[..slash]);
@@ -89,8 +139,6 @@ pub fn push_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
         out.push(b'/');
     }
     out.pop();
-    let is_plain = |byte: &u8| matches!(byte, b' '..=b'~') & !matches!(byte, b'+' | b'#');
     let is_valid = |topic: &str| !topic.contains(['+', '#']) && is_accepted(topic);
-    let is_valid = out.iter().all(is_plain) || str::from_utf8(out).is_ok_and(is_valid);
-    (!out.is_empty() && is_valid).then_some(())
+    (!out.is_empty() && str::from_utf8(out).is_ok_and(is_valid)).then_some(())
 }
