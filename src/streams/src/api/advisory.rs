@@ -2,6 +2,8 @@
 //!
 //! A `client` is the value of the header `Nats-Request-Info`.
 
+use std::borrow::Cow;
+
 use serde_json::{Value, json};
 
 use super::ClusterInfo;
@@ -123,7 +125,6 @@ type Parts = (&'static str, &'static str, Value);
 impl Advisory<'_> {
     /// Returns the subject and the JSON body of the advisory.
     pub fn encode(&self, id: &str, now: Nanos, domain: &str) -> (String, Vec<u8>) {
-        let text = String::from_utf8_lossy;
         let parts = match *self {
             Self::Stream(stream, event) => {
                 let (token, kind, mut body) = event.parts(now);
@@ -196,7 +197,7 @@ impl Advisory<'_> {
         }
         (
             super::subjects::event(token, &subject),
-            body.to_string().into(),
+            serde_json::to_vec(&body).expect("all keys are texts"),
         )
     }
 }
@@ -232,6 +233,11 @@ fn leadership(
         ),
     };
     (subject, kind, body)
+}
+
+/// Returns `bytes` as a text. The strict check is much faster than the lossy conversion.
+fn text(bytes: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from)
 }
 
 /// Returns the fields of `Nats-Request-Info` that an advisory shows of a client.
