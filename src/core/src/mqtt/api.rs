@@ -288,7 +288,7 @@ impl Api {
     /// Frees the buffers that a session without work does not need.
     pub(super) fn trim(&mut self) {
         if self.commands.is_empty() && self.requests.is_empty() {
-            (self.commands, self.requests) = Default::default();
+            (self.commands, self.requests, self.doubts) = Default::default();
         }
     }
 

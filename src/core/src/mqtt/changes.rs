@@ -182,11 +182,8 @@ pub(super) fn unsubscribe(control: &mut Control, api: &mut Api, id: u16, filters
     let mut remove = |entry: Asked| {
         let (filter, _) = entry?;
         let found = control.record.filters.remove(&filter);
-        control.plan(end_consumers(
-            api,
-            &filter,
-            &mut found.ok_or(Reason::NoSubscription)?,
-        ));
+        let mut own = found.ok_or(Reason::NoSubscription)?;
+        control.plan(end_consumers(api, &filter, &mut own));
         Ok(Reason::Success)
     };
     let reasons = Box::from_iter(

@@ -166,7 +166,8 @@ fn consumer_key(filter: &Filter, place: usize) -> String {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Record {
     pub(super) is_clean: bool,
-    pub(super) filters: BTreeMap<Filter, Subscription>,
+    /// The values are boxed, because even a map with one filter has room for eleven.
+    pub(super) filters: BTreeMap<Filter, Box<Subscription>>,
     pub(super) markers: Option<Consumer>,
     pub(super) timer: Option<Consumer>,
     /// Whether a filter has had any [`Extras`], or No Local. Most sessions need no search for them.
@@ -210,7 +211,7 @@ impl Record {
                     .collect(),
                 is_stored: qos > 0,
             };
-            filters.insert(filter, subscription);
+            filters.insert(filter, Box::new(subscription));
         }
         let record = Record {
             is_clean: stored.clean,
@@ -275,6 +276,7 @@ impl Record {
             return added;
         };
         for (place, _) in filter.subjects().skip(own.consumers.len()) {
+            own.consumers.reserve_exact(1);
             own.consumers.push(Consumer::named(match filter.queue() {
                 Some(_) => format!("{SHARED_PREFIX}{}", hash(&text(&filter.stored_sid(place)))),
                 None => unique(),

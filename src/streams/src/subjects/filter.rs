@@ -102,7 +102,8 @@ pub(crate) struct FilterIndex {
     /// Owners of the patterns that are too long for the tree, with their remaining tokens.
     deep: BTreeSet<(u64, Box<[u8]>)>,
     any: Option<Box<Self>>,
-    children: AHashMap<Box<[u8]>, Self>,
+    /// The values are boxed, because even a table with one child has room for four.
+    children: AHashMap<Box<[u8]>, Box<Self>>,
 }
 
 /// Splits a subject into its first token and the others.
@@ -186,12 +187,7 @@ impl FilterIndex {
         }
         if !self.is_leaf() {
             let (token, rest) = split(subject);
-            for child in self
-                .any
-                .as_deref()
-                .into_iter()
-                .chain(self.children.get(token))
-            {
+            for child in self.any.iter().chain(self.children.get(token)) {
                 work += child.collect(rest, ids) + token.len() / 16;
             }
         }
