@@ -1,4 +1,4 @@
-//! The pulls and gets of clients across a change of the leader, on members with routes.
+//! The messages, pulls and gets of clients across a change of the leader, on members with routes.
 
 use super::*;
 use crate::members::{Members, hosts};
@@ -117,6 +117,36 @@ fn no_read_of_the_api_fails_in_a_handover() {
                     .map(|it| it.json()["message"]["seq"].take());
                 assert_eq!(seq, Some(json!(1)), "get {number}: {:?}", get.answers);
             }
+        });
+    }
+}
+
+#[test]
+fn each_message_in_a_handover_is_stored_or_has_no_responders() {
+    for is_leaving in [false, true] {
+        with_members(|members, leader, follower| {
+            if is_leaving {
+                members.machines[leader].leave();
+            } else {
+                step_down(members, follower);
+            }
+            let first = members.calls.len();
+            for number in 0..300 {
+                members.ask(number % 3, Message::new("s.a", "value"));
+                members.run_turns(3, MILLISECOND);
+            }
+            members.advance(2 * SECOND);
+            let mut stored = 0;
+            for (number, call) in members.calls[first..].iter().enumerate() {
+                let [answer] = &call.answers[..] else {
+                    panic!("message {number}: {:?}", call.answers);
+                };
+                stored += u64::from(!answer.status().starts_with("503"));
+            }
+            let info = Message::api("STREAM.INFO.S", &Value::Null);
+            let info = call(members, follower, info);
+            assert_eq!(info["state"]["messages"], stored);
+            assert_ne!(info["cluster"]["leader"], format!("n{leader}"));
         });
     }
 }
