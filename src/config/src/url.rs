@@ -4,7 +4,7 @@ use std::fmt;
 
 use gnatsd_access::http::HttpUrl;
 use gnatsd_core::auth::Secret;
-use gnatsd_core::leaf::HubUrl;
+use gnatsd_core::dial::ServerUrl;
 use gnatsd_core::route::Address;
 
 use super::values::split_address;
@@ -82,7 +82,7 @@ impl Url {
 }
 
 /// Parses the URL of a hub. The error contains no part of it, because even its user can be a token.
-pub(super) fn parse_hub(text: &str) -> Result<HubUrl, &'static str> {
+pub(super) fn parse_hub(text: &str) -> Result<ServerUrl, &'static str> {
     let (scheme, rest) = text.trim().split_once("://").ok_or("missing scheme")?;
     // A mistyped `tls` must not send a password in the clear.
     let (requires_tls, is_websocket) = match &*scheme.to_ascii_lowercase() {
@@ -99,7 +99,7 @@ pub(super) fn parse_hub(text: &str) -> Result<HubUrl, &'static str> {
         return Err("special characters need percent-encoding");
     }
     let Url { user, host, port } = parse_authority(authority, HUB_PORT_DEFAULT)?;
-    Ok(HubUrl {
+    Ok(ServerUrl {
         address: Address { host, port },
         requires_tls,
         websocket_path: is_websocket.then(|| path.to_owned()),

@@ -19,6 +19,7 @@
 //! | `output` | writes to sockets |
 //! | `deliver` | the delivery pipeline |
 //! | `imports` | mappings, and requests and replies between accounts |
+//! | `servers` | what all connections to other servers have in common |
 //! | `routes` | other members of the cluster |
 //! | `leaves` | leaf nodes and hubs |
 //! | `report` | state for monitoring and for the simulator |
@@ -48,6 +49,7 @@ mod reload;
 mod report;
 mod routes;
 mod schedule;
+mod servers;
 mod stop;
 mod subject_sample;
 #[cfg(test)]

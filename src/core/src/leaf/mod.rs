@@ -5,16 +5,14 @@
 //! module does not depend on sockets or a clock.
 
 mod compression;
-mod dialler;
 mod lists;
 mod remote;
 mod wrapped;
 
 pub use compression::{Compression, Packing, ROUND_TRIP_DEFAULT};
-pub(crate) use dialler::Dialler;
 pub(crate) use lists::{
     Border, entry, is_exempt_in_go, may_be_reply, outbound, rules_of_hub, stays_local, told_lists,
     told_publish_lists,
 };
-pub use remote::{HubDial, HubGreeting, HubUrl, LeafConfig, Remote, RemoteLogin, Version};
+pub use remote::{HubDial, HubGreeting, LeafConfig, Remote, RemoteLogin, Version};
 pub(crate) use wrapped::WrappedReplies;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::Compression;
 use crate::auth::{Credentials, Secret};
+use crate::dial::{Destination, ServerDial, ServerUrl};
 use crate::proto::leaf::HubInfo;
-use crate::route::{Address, DialId};
 
 /// Options of the block `leafnodes` that do not belong to its port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct Remote {
     /// Name of the local account.
     pub account: Arc<str>,
     /// Addresses of the hub, at least one. Either all use WebSocket, or none.
-    pub urls: Vec<HubUrl>,
+    pub urls: Vec<ServerUrl>,
     /// Whether the URLs are tried in their configured order.
     pub keeps_order: bool,
     /// Whether the addresses that the hub reports are left out.
@@ -81,41 +81,17 @@ pub enum RemoteLogin {
     CredentialsFile(String),
 }
 
-/// URL of a hub.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HubUrl {
-    /// Host and port.
-    pub address: Address,
-    /// Whether the scheme is `tls` or `wss`, or an earlier connection of the remote had TLS.
-    pub requires_tls: bool,
-    /// Path and query of a WebSocket URL, without `/leafnode`. `None` for other URLs.
-    pub websocket_path: Option<String>,
-    /// Decoded user and password. A user without a password may be a token.
-    pub credentials: Option<(Secret, Option<Secret>)>,
-}
-
-impl fmt::Display for HubUrl {
-    /// Writes only `host:port`, so that no login reaches a log or a page.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Address { host, port } = &self.address;
-        match host.contains(':') {
-            true => write!(f, "[{host}]:{port}"),
-            false => write!(f, "{host}:{port}"),
-        }
-    }
-}
-
 /// Request to connect to a hub, up to the point at which CONNECT can be sent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HubDial {
-    /// Identifies the attempt when its result is reported.
-    pub id: DialId,
-    /// Options of the connection.
-    pub remote: Arc<Remote>,
-    /// A configured URL, or a discovered address with the scheme and the login of such a URL.
-    pub url: HubUrl,
-    /// Host against which the certificate of the hub is verified.
-    pub certificate_host: String,
+pub type HubDial = ServerDial<Remote>;
+
+impl Destination for Remote {
+    fn urls(&self) -> &[ServerUrl] {
+        &self.urls
+    }
+
+    fn keeps_order(&self) -> bool {
+        self.keeps_order
+    }
 }
 
 /// Result of a successful [`HubDial`].

@@ -21,9 +21,9 @@ use gnatsd_shards::{Handle, LoopStats};
 
 use super::config::ShardConfig;
 use super::handshake::SlowStep;
-use super::leaf_socket::LeafSocket;
 use super::links::{LinkControl, LinkOwner, LinkPort};
 use super::members::{MemberPort, RouteCommands};
+use super::server_socket::ServerSocket;
 use super::summary::Summary;
 use super::system::SystemControl;
 use crate::listen::{Accepted, ConnectionIds};
@@ -52,9 +52,9 @@ pub enum Control {
     /// Reports the result of an attempt to connect to another server.
     Dialled(Dial, Result<Accepted, String>),
     /// Reports the result of an attempt to connect to a hub.
-    DialledHub(DialId, Result<Box<(LeafSocket, HubGreeting)>, String>),
+    DialledHub(DialId, Result<Box<(ServerSocket, HubGreeting)>, String>),
     /// Hands a leaf node from the WebSocket port to the shard for servers.
-    OpenLeaf(Box<LeafSocket>),
+    OpenLeaf(Box<ServerSocket>),
     /// Requests a snapshot of the routes to other servers.
     Routes(Sender<RouteReport>),
     /// Stops expecting the members of the cluster that have no route now.

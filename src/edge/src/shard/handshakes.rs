@@ -36,9 +36,9 @@ use self::pending::{Pending, Timer};
 use self::places::Places;
 use super::config::ShardConfig;
 use super::handshake::{Ending, Handshake, Part, Progress, SlowStep};
-use super::leaf_socket::LeafSocket;
 use super::newcomers;
 use super::peer_name::PeerName;
+use super::server_socket::ServerSocket;
 use super::sockets::Socket;
 
 /// Maximum number of TLS handshake steps per event loop turn. Together they take about 0.5 ms with
@@ -263,7 +263,7 @@ impl Handshakes {
     }
 
     /// Hands a leaf node from the WebSocket port to the shard for servers.
-    pub(super) fn pass_on(&self, leaf: LeafSocket) {
+    pub(super) fn pass_on(&self, leaf: ServerSocket) {
         self.helpers.pass_on(leaf);
     }
 

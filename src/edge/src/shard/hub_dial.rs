@@ -10,13 +10,14 @@ use gnatsd_access::http::{check_tunnel, tunnel_request};
 use gnatsd_access::tls::{HandshakeFirst, Session};
 use gnatsd_access::websocket::{LeafRequest, WebSocket};
 use gnatsd_config::RemoteOptions;
+use gnatsd_core::dial::ServerUrl;
 use gnatsd_core::engine::NewConnection;
 use gnatsd_core::engine::snapshot::Encryption;
-use gnatsd_core::leaf::{Compression, HubDial, HubGreeting, HubUrl, Packing};
+use gnatsd_core::leaf::{Compression, HubDial, HubGreeting, Packing};
 use gnatsd_core::proto::leaf::HubInfo;
 
 use super::blocking::BlockingSocket;
-use super::leaf_socket::LeafSocket;
+use super::server_socket::ServerSocket;
 use crate::listen::ConnectionIds;
 
 /// Connects to a hub, reads its first INFO, and signs its nonce.
@@ -27,7 +28,7 @@ pub(super) fn open(
     dial: &HubDial,
     options: &RemoteOptions,
     ids: &ConnectionIds,
-) -> Result<(LeafSocket, HubGreeting), String> {
+) -> Result<(ServerSocket, HubGreeting), String> {
     let signer = options.signer()?;
     let url = &dial.url;
     let mut hub = connect(url, options)?;
@@ -89,13 +90,13 @@ pub(super) fn open(
         round_trip,
     };
     Ok((
-        LeafSocket::new(hub.stream, hub.layers, connection),
+        ServerSocket::new(hub.stream, hub.layers, connection),
         greeting,
     ))
 }
 
 /// Connects to the hub, or opens a tunnel to it if the remote has a proxy.
-fn connect(url: &HubUrl, options: &RemoteOptions) -> Result<BlockingSocket, String> {
+fn connect(url: &ServerUrl, options: &RemoteOptions) -> Result<BlockingSocket, String> {
     let proxy = options.proxy.as_ref();
     let Some((address, proxy)) = proxy.and_then(|it| Some((it.address.as_ref()?, it))) else {
         return BlockingSocket::connect(&url.address, options.answer_timeout);

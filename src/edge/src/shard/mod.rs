@@ -12,7 +12,6 @@ mod handshakes;
 mod hub_dial;
 pub mod lanes;
 mod layers;
-mod leaf_socket;
 mod link_owners;
 pub mod links;
 pub mod login_queue;
@@ -29,6 +28,7 @@ mod planted;
 mod recheck;
 mod rollout;
 mod routes;
+mod server_socket;
 mod sockets;
 mod start;
 pub mod summary;
@@ -61,7 +61,6 @@ pub use handshakes::HandshakeHelpers;
 use handshakes::{Finished, Handshakes};
 use lanes::ShardLanes;
 use layers::Layers;
-use leaf_socket::LeafSocket;
 use links::{LinkControl, LinkOwner, Links};
 use logins::LoginService;
 use long_turns::LongTurns;
@@ -74,6 +73,7 @@ use planted::PlantedPanic;
 use recheck::CertificateRecheck;
 use rollout::LiveConfig;
 pub use rollout::roll_out;
+use server_socket::ServerSocket;
 use sockets::{Socket, Sockets, key_of};
 pub use start::start;
 use system::{EventSender, SystemControl};
@@ -282,7 +282,7 @@ impl ShardService {
                     io.detach(token);
                     return self
                         .handshakes
-                        .pass_on(LeafSocket::new(stream, layers, connection));
+                        .pass_on(ServerSocket::new(stream, layers, connection));
                 }
             }
             Ending::Open(layers) => {
@@ -318,7 +318,7 @@ impl ShardService {
     }
 
     /// Starts serving a leaf node from the WebSocket port.
-    fn open_leaf(&mut self, io: &mut impl Io, leaf: LeafSocket) {
+    fn open_leaf(&mut self, io: &mut impl Io, leaf: ServerSocket) {
         self.poll_config(io);
         if self.engine.is_stopping() || self.services.config.current().websocket_leaves().is_none()
         {
@@ -335,7 +335,7 @@ impl ShardService {
         &mut self,
         io: &mut impl Io,
         id: DialId,
-        (socket, greeting): (LeafSocket, HubGreeting),
+        (socket, greeting): (ServerSocket, HubGreeting),
     ) {
         self.poll_config(io);
         if self.engine.is_stopping() {

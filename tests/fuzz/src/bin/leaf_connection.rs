@@ -10,7 +10,8 @@ use std::time::Duration;
 use gnatsd_core::accounts::{AccountSpec, Accounts, AccountsSpec, ExportSpec, ImportSpec};
 use gnatsd_core::auth::{AuthRules, Login, Refusal, User};
 use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
-use gnatsd_core::leaf::{HubUrl, LeafConfig, Remote};
+use gnatsd_core::dial::ServerUrl;
+use gnatsd_core::leaf::{LeafConfig, Remote};
 use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
 use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::leaf::{HubInfo, parse_leaf};
@@ -122,7 +123,7 @@ impl Mode {
         let denied = Vec::from_iter(self.is_restricted.then(|| DENIED.to_owned()));
         Remote {
             account: "A".into(),
-            urls: vec![HubUrl {
+            urls: vec![ServerUrl {
                 address: Address {
                     host: "hub".into(),
                     port: 7422,

@@ -6,7 +6,8 @@
 use std::ops::Range;
 
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::leaf::{HubUrl, Remote};
+use gnatsd_core::dial::ServerUrl;
+use gnatsd_core::leaf::Remote;
 use gnatsd_core::route::Address;
 
 use super::names::{LEAF_PORT, first_address};
@@ -70,7 +71,7 @@ impl Plan {
 
     /// Returns the remote of a host, or `None` at the top of the tree.
     pub(super) fn remote(&self, host: HostId) -> Option<Remote> {
-        let url = |&hub| HubUrl {
+        let url = |&hub| ServerUrl {
             address: Address {
                 host: first_address(hub).to_string(),
                 port: LEAF_PORT,

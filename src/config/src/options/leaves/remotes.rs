@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use gnatsd_access::auth::Signer;
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::leaf::{HubUrl, Remote, RemoteLogin};
+use gnatsd_core::dial::ServerUrl;
+use gnatsd_core::leaf::{Remote, RemoteLogin};
 use gnatsd_core::subject::is_valid_subscription;
 
 use super::{compression, proxy};
@@ -431,7 +432,7 @@ fn read_remote(
 impl RemoteDraft {
     fn finish(self) -> Result<RemoteOptions, &'static str> {
         let mut remote = self.remote;
-        let is_websocket = |url: &HubUrl| url.websocket_path.is_some();
+        let is_websocket = |url: &ServerUrl| url.websocket_path.is_some();
         let first = remote.urls.first().ok_or("a remote needs a url")?;
         if remote
             .urls
@@ -462,7 +463,7 @@ impl RemoteDraft {
 }
 
 /// Gives the first login to the URLs without one, as nats-server does, unless it would lose TLS.
-fn share_login(urls: &mut [HubUrl]) {
+fn share_login(urls: &mut [ServerUrl]) {
     let Some(first) = urls.iter().find(|it| it.credentials.is_some()).cloned() else {
         return;
     };
@@ -492,7 +493,7 @@ fn list<T>(entry: &Entry, parse: fn(&str) -> Result<T, Reason>, findings: &mut F
     items.iter().filter_map(read).collect()
 }
 
-fn url(text: &str) -> Result<HubUrl, Reason> {
+fn url(text: &str) -> Result<ServerUrl, Reason> {
     parse_hub(text).map_err(|why| Reason::Leaf(format!("invalid url of a remote: {why}")))
 }
 

@@ -10,7 +10,7 @@ use super::session::{Session, Stage, is_system};
 use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
 use crate::engine::parts::Parts;
-use crate::engine::routes::log;
+use crate::engine::servers::log;
 use crate::engine::{Edge, Level, NewConnection};
 use crate::interest::{ConnKey, NAMELESS_ORIGIN};
 use crate::leaf::{Version, told_lists, told_publish_lists};

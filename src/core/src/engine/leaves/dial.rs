@@ -15,7 +15,8 @@ use crate::client::CloseReason;
 use crate::engine::connections::Side;
 use crate::engine::context::Context;
 use crate::engine::parts::Parts;
-use crate::engine::routes::{Routes, end, log, shown};
+use crate::engine::routes::Routes;
+use crate::engine::servers::{end, log, shown};
 use crate::engine::{Edge, Level, NewConnection};
 use crate::interest::ConnKey;
 use crate::leaf::{HubGreeting, rules_of_hub};
@@ -192,7 +193,21 @@ impl Leaves {
                 let told = if wire.has_via { with_room(told) } else { told };
                 wire.body_bytes_max = told.min(learned);
             }
-            self.dialler.discover(id, info);
+            self.discover(id, info);
+        }
+    }
+
+    /// Replaces the discovered addresses of an attempt's remote with those in `info`.
+    fn discover(&mut self, id: DialId, info: &HubInfo) {
+        let Some(dial) = self.dialler.attempt(id).cloned() else {
+            return;
+        };
+        let reported = match dial.url.websocket_path {
+            Some(_) => &info.ws_connect_urls[..],
+            None => info.leafnode_urls.as_deref().unwrap_or_default(),
+        };
+        if !dial.remote.ignores_discovered {
+            self.dialler.discover(&dial.remote, &dial.url, reported);
         }
     }
 

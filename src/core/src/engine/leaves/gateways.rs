@@ -4,7 +4,7 @@
 use crate::engine::Edge;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
-use crate::engine::routes::{add_interest, remove_interest};
+use crate::engine::servers::{add_interest, remove_interest};
 use crate::interest::{ConnKey, server_sid};
 use crate::subject::is_valid_literal;
 

@@ -29,16 +29,17 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
-use super::connections::Connection;
 use super::deliver::Relay;
 use super::output::mark_writes;
 use super::parts::Parts;
-use super::routes::{Routes, SILENCE_MAX, end, route_limits};
+use super::routes::Routes;
+use super::servers::{end, is_silent, route_limits};
 use super::snapshot::{ConnSnapshot, LeafSnapshot, RemoteSnapshot};
 use super::{Edge, EngineConfig};
 use crate::client::CloseReason;
+use crate::dial::Dialler;
 use crate::interest::{AccountId, ConnKey};
-use crate::leaf::{Border, Dialler, LeafConfig, outbound};
+use crate::leaf::{Border, LeafConfig, Remote, outbound};
 use crate::permissions::{AccessLists, Permissions};
 use crate::time::Time;
 use announce::Announcer;
@@ -63,7 +64,7 @@ pub(crate) struct Leaves {
     /// Established connections of the leaves that have a name.
     accepted: BTreeMap<Identity, ConnKey>,
     announcer: Announcer,
-    dialler: Dialler,
+    dialler: Dialler<Remote>,
     /// Whether the remotes dial: from the start of the routes until lame duck mode.
     may_dial: bool,
     /// Name under which hubs know this server or its cluster. It may be empty.
@@ -82,7 +83,7 @@ impl Leaves {
         let config = &parts.cx.config;
         let mut dialler = Dialler::new(seed);
         if let Some(block) = &config.leaves {
-            dialler.configure(block, parts.cx.now);
+            dialler.configure(&block.remotes, block.reconnect_delay, parts.cx.now);
         }
         parts.interest.collect_for_leaves(config.cluster.is_some());
         Box::new(Leaves {
@@ -161,8 +162,9 @@ impl Leaves {
             return;
         }
         let none = LeafConfig::default();
+        let block = new.leaves.as_ref().unwrap_or(&none);
         self.dialler
-            .configure(new.leaves.as_ref().unwrap_or(&none), parts.cx.now);
+            .configure(&block.remotes, block.reconnect_delay, parts.cx.now);
         for (&key, session) in &self.sessions {
             if session
                 .dial
@@ -219,14 +221,10 @@ impl Leaves {
     /// # Cost
     /// Linear in the number of configured URLs and of connections.
     pub(crate) fn remotes(&self, parts: &Parts, now: Time) -> Vec<RemoteSnapshot> {
-        let is_silent = |key| {
-            let hub: &Connection = &parts.connections[key];
-            !hub.shows_life(now) && hub.ping.is_overdue(now, SILENCE_MAX)
-        };
         let silent = Vec::from_iter(
             self.sessions
                 .iter()
-                .filter_map(|(&key, it)| it.dial.filter(|_| is_silent(key))),
+                .filter_map(|(&key, it)| it.dial.filter(|_| is_silent(parts, key, now))),
         );
         let snapshots = self.dialler.targets().iter().map(|target| RemoteSnapshot {
             account: Arc::clone(&target.remote().account),

@@ -10,7 +10,7 @@ use crate::client::CloseReason;
 use crate::engine::output::{note_receipt, take_mark};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
-use crate::engine::routes::{Wanted, end, log, set_weight, shown};
+use crate::engine::servers::{Wanted, end, log, set_weight, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, server_sid};
 use crate::leaf::{Border, is_exempt_in_go, stays_local};

@@ -9,7 +9,7 @@ use crate::accounts::AccountId;
 use crate::client::CloseReason;
 use crate::engine::connections::{Side, Wire};
 use crate::engine::parts::Parts;
-use crate::engine::routes::{log, route_reason, shown};
+use crate::engine::servers::{log, route_reason, shown};
 use crate::engine::snapshot::DropReason;
 use crate::engine::{Level, NewConnection};
 use crate::interest::ConnKey;

@@ -1,132 +1,24 @@
 //! Keeps the routes in step with the accounts: when a reload adds or removes one, and when an
 //! account moves to another connection of a member.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::interest::{count_system, remove_account, set_weight};
-use super::session::{Stage, shown};
-use super::unknown::Wanted;
-use super::{Routes, log};
+use super::Routes;
+use super::session::Stage;
 use crate::accounts::{AccountId, Accounts};
-use crate::engine::imports::measurement_subject;
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
-use crate::engine::{Edge, EngineConfig, Level};
+use crate::engine::servers::{
+    Learner, Replies, UnknownAccounts, Wanted, all_ids, count_system, remove_account, set_weight,
+};
+use crate::engine::{Edge, EngineConfig};
 use crate::interest::ConnKey;
 use crate::permissions::Permissions;
 use crate::proto::route::{Dialect, GLOBAL_ACCOUNT, write};
 use crate::route::{Carried, MeshConfig};
 
-/// Number of remembered subjects that take effect in one turn after a reload.
-const RECALLS_PER_TURN: usize = 1024;
-/// Time after which the remembered subjects continue to take effect if a lane was full.
-const RECALL_PAUSE: Duration = Duration::from_millis(1);
-
-/// Interest of this server in the replies to the requests that its clients send through imports.
-#[derive(Debug, Default, PartialEq)]
-pub(super) struct Replies {
-    /// Subject with a wildcard that matches all these replies.
-    pattern: Vec<u8>,
-    /// Sorted accounts in which the pattern is announced.
-    accounts: Vec<AccountId>,
-    /// Accounts that import a service with latency reports.
-    measuring: BTreeSet<AccountId>,
-    /// System account and subject of the measurements for latency reports, if there can be any.
-    measurements: Option<(AccountId, Vec<u8>)>,
-}
-
-/// Returns the numbers of all accounts.
-///
-/// # Cost
-/// Linear in their number.
-pub(super) fn all_ids(accounts: &Accounts) -> Vec<AccountId> {
-    accounts.iter().map(|account| account.id()).collect()
-}
-
-fn import_permissions(config: &EngineConfig) -> Option<&Permissions> {
+pub(super) fn import_permissions(config: &EngineConfig) -> Option<&Permissions> {
     config.cluster.as_ref()?.import.as_deref()
-}
-
-impl Replies {
-    pub(super) fn new(config: &EngineConfig) -> Self {
-        let mut replies = Replies::default();
-        replies.update(config, &all_ids(&config.accounts));
-        replies
-    }
-
-    /// Applies `config` to the `changed` accounts.
-    ///
-    /// # Cost
-    /// Linear in their number.
-    fn update(&mut self, config: &EngineConfig, changed: &[AccountId]) {
-        self.pattern = [config.accounts.reply_prefix(), b">"].concat();
-        // As in nats-server, the wildcard counts as an ordinary token for the permissions.
-        let import = import_permissions(config);
-        let is_allowed = import.is_none_or(|import| import.may_receive(&self.pattern));
-        for &id in changed {
-            let account = config.accounts.get(id);
-            let answers = is_allowed && account.is_some_and(|it| it.answers_imports());
-            match self.accounts.binary_search(&id) {
-                Ok(at) if !answers => drop(self.accounts.remove(at)),
-                Err(at) if answers => self.accounts.insert(at, id),
-                _ => {}
-            }
-            match account.is_some_and(|it| it.measures_latency()) {
-                true => self.measuring.insert(id),
-                false => self.measuring.remove(&id),
-            };
-        }
-        let subject = measurement_subject(&config.accounts);
-        let is_wanted =
-            !self.measuring.is_empty() && import.is_none_or(|import| import.may_receive(&subject));
-        let system = config.accounts.system().filter(|_| is_wanted);
-        self.measurements = system.map(|account| (account.id(), subject));
-    }
-
-    /// Returns the announcements that a change of these sorted accounts can affect.
-    ///
-    /// # Cost
-    /// Linear in their number.
-    fn part(&self, accounts: &[AccountId]) -> Self {
-        Replies {
-            pattern: self.pattern.clone(),
-            accounts: accounts
-                .iter()
-                .copied()
-                .filter(|&id| self.has_account(id))
-                .collect(),
-            measuring: BTreeSet::new(),
-            measurements: self.measurements.clone(),
-        }
-    }
-
-    /// Returns the account and the subject of each announcement.
-    fn all(&self) -> impl Iterator<Item = (AccountId, &[u8])> {
-        let replies = self.accounts.iter().map(|&id| (id, &self.pattern[..]));
-        replies.chain(
-            self.measurements
-                .iter()
-                .map(|(id, subject)| (*id, &subject[..])),
-        )
-    }
-
-    fn has(&self, account: AccountId, subject: &[u8]) -> bool {
-        let measurements = self.measurements.as_ref();
-        subject == self.pattern && self.has_account(account)
-            || measurements.is_some_and(|it| (it.0, &it.1[..]) == (account, subject))
-    }
-
-    fn has_account(&self, account: AccountId) -> bool {
-        self.accounts.binary_search(&account).is_ok()
-    }
-
-    /// Returns whether a message is such a reply.
-    pub(super) fn matches(&self, account: AccountId, subject: &[u8]) -> bool {
-        let prefix = self.pattern.strip_suffix(b">").unwrap_or_default();
-        subject.starts_with(prefix) && self.has_account(account)
-    }
 }
 
 /// Returns the options of the mesh. The system account is always pinned, and a missing one never.
@@ -144,26 +36,13 @@ pub(super) fn mesh_config(config: &EngineConfig) -> Option<MeshConfig> {
     Some(mesh)
 }
 
-impl Routes {
-    /// Returns the account that a line of the route `key` belongs to, if the server has it. `word`
-    /// is the name in the line, which is empty on a pinned connection.
-    pub(super) fn find_account(
-        &mut self,
-        accounts: &Accounts,
-        key: ConnKey,
-        word: &[u8],
-    ) -> Option<AccountId> {
-        let session = self.sessions.get(&key.0)?;
-        let name = session.carried.pinned().map_or(word, str::as_bytes);
-        match session.progress.dialect() {
-            _ if name == GLOBAL_ACCOUNT => Some(AccountId::DEFAULT),
-            Dialect::One => None,
-            Dialect::Two => self.names.find(accounts, name),
-        }
+impl Learner for Routes {
+    fn unknown(&mut self) -> &mut UnknownAccounts {
+        &mut self.unknown
     }
 
     /// Handles `RS+`, `RS-`, `LS+` and `LS-`.
-    pub(super) fn set_interest(
+    fn set_interest(
         &mut self,
         parts: &mut Parts,
         edge: &mut impl Edge,
@@ -186,7 +65,7 @@ impl Routes {
             session.system_subscriptions = parts.connections[key].subs.len() - others;
         }
         result?;
-        session.unknown.remove(wanted);
+        self.unknown.remove(key, wanted);
         if wanted.weight == 0 {
             return Ok(());
         }
@@ -199,13 +78,32 @@ impl Routes {
         {
             // nats-server has forgotten the pattern if it got the account only by a later reload.
             let mut line = Vec::new();
-            write::interest(&mut line, word, &self.replies.pattern, b"", 1);
+            write::interest(&mut line, word, self.replies.pattern(), b"", 1);
             parts.connections.send(&mut parts.cx, key, &line);
         } else if session.carried.excepts(account) {
             self.mesh.unpin(key, account);
             self.update_carried(parts);
         }
         Ok(())
+    }
+}
+
+impl Routes {
+    /// Returns the account that a line of the route `key` belongs to, if the server has it. `word`
+    /// is the name in the line, which is empty on a pinned connection.
+    pub(super) fn find_account(
+        &mut self,
+        accounts: &Accounts,
+        key: ConnKey,
+        word: &[u8],
+    ) -> Option<AccountId> {
+        let session = self.sessions.get(&key.0)?;
+        let name = session.carried.pinned().map_or(word, str::as_bytes);
+        match session.progress.dialect() {
+            _ if name == GLOBAL_ACCOUNT => Some(AccountId::DEFAULT),
+            Dialect::One => None,
+            Dialect::Two => self.names.find(accounts, name),
+        }
     }
 
     /// Stores interest in an account that this server lacks.
@@ -219,29 +117,14 @@ impl Routes {
             .carried
             .pinned()
             .map_or(wanted.account, str::as_bytes);
-        let has_resolver = parts.cx.config.accounts.has_resolver();
-        if has_resolver
-            && wanted.weight > 0
-            && session.unknown.first(account).is_none()
+        if self
+            .unknown
+            .remember(parts, key, Wanted { account, ..wanted })
+            && parts.cx.config.accounts.has_resolver()
             && parts.connections.records_logins()
         {
             self.wanted_accounts
                 .push(String::from_utf8_lossy(account).into());
-        }
-        let fits = session
-            .unknown
-            .set(Wanted { account, ..wanted }, has_resolver);
-        let name = shown(account);
-        if !has_resolver && !std::mem::replace(&mut session.has_unknown_accounts, true) {
-            let text = format_args!("Remote server has an account that this one lacks: \"{name}\"");
-            log(parts, Level::Info, key, text);
-        }
-        if !fits && !std::mem::replace(&mut session.has_lost_interest, true) {
-            let text = format_args!(
-                "Too much interest in unknown accounts: some is lost for account \"{name}\" until \
-                 the route is opened again"
-            );
-            log(parts, Level::Warn, key, text);
         }
     }
 
@@ -257,33 +140,7 @@ impl Routes {
 
     /// Returns whether remembered interest in a new account is not in effect yet.
     pub(crate) fn is_recalling(&self) -> bool {
-        !self.recalls.is_empty()
-    }
-
-    /// Lets remembered interest take effect after a reload has added its account.
-    ///
-    /// # Cost
-    /// Handles at most [`RECALLS_PER_TURN`] subjects.
-    pub(super) fn recall_interest(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
-        self.recalls_resume_at = None;
-        for _ in 0..RECALLS_PER_TURN {
-            let Some((key, name)) = self.recalls.last().cloned() else {
-                return;
-            };
-            let is_known = parts.cx.config.accounts.named(name.as_bytes()).is_some();
-            let session = self.sessions.get(&key.0);
-            let session = session.filter(|_| is_known && parts.connections[key].is_open());
-            let Some(entry) = session.and_then(|s| s.unknown.first(name.as_bytes())) else {
-                self.recalls.pop();
-                continue;
-            };
-            let result = self.set_interest(parts, edge, key, Wanted::of_entry(&entry));
-            parts.cx.charge_interest(&mut parts.interest);
-            self.recalls_resume_at = result.is_err().then(|| parts.cx.now + RECALL_PAUSE);
-            if result.is_err() || parts.cx.quota.is_spent(edge) {
-                return;
-            }
-        }
+        self.unknown.is_recalling()
     }
 
     /// Applies the accounts of the options `new`, before the shard switches to them.
@@ -304,29 +161,13 @@ impl Routes {
                 clients.set_system_account(new.accounts.system().map(|account| account.id()));
                 self.has_more_to_announce = true;
             }
-            let is_removed = |id| new.accounts.get(id).is_none();
-            let has_removed = changed.iter().copied().any(is_removed);
-            let added = changed.iter().filter(|&&id| old.get(id).is_none());
-            let added: Vec<_> = added
-                .filter_map(|&id| Some(new.accounts.get(id)?.name()))
-                .collect();
-            let has_resolver = new.accounts.has_resolver();
-            for (&key, session) in &mut self.sessions {
-                let (key, unknown) = (ConnKey(key), &mut session.unknown);
-                if has_removed && parts.connections[key].is_open() {
-                    remove_account(parts, key, &self.names, is_removed, |wanted| {
-                        let weight = unknown.weight(wanted) + 1;
-                        unknown.set(Wanted { weight, ..wanted }, has_resolver);
-                    });
+            let keys = self.sessions.keys().map(|&key| ConnKey(key));
+            self.unknown
+                .update_accounts(parts, keys, &self.names, &new.accounts, &changed);
+            if !new.accounts.has_resolver() {
+                for (&key, session) in &mut self.sessions {
+                    session.system_subscriptions = count_system(parts, ConnKey(key), &self.names);
                 }
-                if !has_resolver {
-                    session.system_subscriptions = count_system(parts, key, &self.names);
-                }
-                let waiting = added
-                    .iter()
-                    .filter(|name| unknown.first(name.as_bytes()).is_some());
-                self.recalls
-                    .extend(waiting.map(|&name| (key, Arc::clone(name))));
             }
         }
         if import_permissions(&parts.cx.config) != import_permissions(new) {
@@ -335,7 +176,8 @@ impl Routes {
             changed.dedup();
         }
         let before = self.replies.part(&changed);
-        self.replies.update(new, &changed);
+        self.replies
+            .update(&new.accounts, import_permissions(new), &changed);
         let after = self.replies.part(&changed);
         if before != after {
             for (&key, session) in &self.sessions {
@@ -423,7 +265,7 @@ impl Routes {
         for key in self.mesh.connections(key) {
             let session = self.sessions.get_mut(&key.0).expect("a session");
             if !session.is_pinned && parts.connections[key].is_open() {
-                session.unknown.remove_account(account.as_bytes());
+                self.unknown.remove_account(key, account.as_bytes());
                 remove_account(parts, key, &self.names, |other| Some(other) == id, |_| {});
                 session.system_subscriptions = count_system(parts, key, &self.names);
             }

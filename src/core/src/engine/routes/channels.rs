@@ -8,13 +8,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::Routes;
 use super::session::Stage;
-use super::{Routes, end};
 use crate::auth::Secret;
 use crate::client::CloseReason;
 use crate::engine::connections::Farewell;
 use crate::engine::parts::Parts;
 use crate::engine::schedule::prices::STEP_WORK;
+use crate::engine::servers::{end, log, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::link::members::{Frame, Member, RouteEvent};
@@ -302,9 +303,9 @@ impl Routes {
                 }
             }
             if is_silent {
-                let name = super::shown(member.as_bytes());
+                let name = shown(member.as_bytes());
                 let text = format_args!("Member \"{name}\" is silent on its route or a channel");
-                super::log(parts, Level::Warn, pair.route, text);
+                log(parts, Level::Warn, pair.route, text);
                 cut(parts, pair.route, CloseReason::StaleConnection);
             }
         }

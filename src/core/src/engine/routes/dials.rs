@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
-use super::session::{Stage, shown};
-use super::{Routes, log};
+use super::Routes;
+use super::session::Stage;
 use crate::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::parts::Parts;
+use crate::engine::servers::{log, route_reason, shown};
 use crate::engine::{ErrorReports, Level, Mutant};
 use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;
@@ -77,6 +78,7 @@ impl Routes {
         };
         self.channels.remove(parts, key);
         self.fences.forget(key);
+        self.unknown.forget(key);
         self.mark_members_changed();
         let is_channel =
             self.channels.take_dial(session.dial).is_some() || session.stage == Stage::Channel;
@@ -184,13 +186,5 @@ pub(super) fn log_dial(cx: &mut Context, dial: &Dial) {
             Level::Debug,
             format_args!("Trying to connect to route on {address}"),
         );
-    }
-}
-
-/// Returns the words of nats-server 2.x for the end of a route.
-pub(crate) fn route_reason(reason: CloseReason) -> &'static str {
-    match reason {
-        CloseReason::ClientClosed => "Client Closed",
-        other => other.text(),
     }
 }

@@ -1,46 +1,25 @@
 //! Handles the operations of other servers.
 
 use super::Routes;
-use super::from_routes::{has_line_break, ignore_message};
-use super::interest::{add_interest, remove_interest};
 use super::session::Stage;
-use super::unknown::Wanted;
 use crate::accounts::AccountId;
-use crate::auth::traced_body;
 use crate::client::CloseReason;
+use crate::engine::context::Context;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome};
 use crate::engine::output::{note_receipt, note_slow_subject, resume_publishers};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
-use crate::engine::{Edge, Level, Limits};
+use crate::engine::servers::{
+    LIMITS_BEFORE_LOGIN, Learner, Sender, Wanted, add_interest, deliver_message, has_line_break,
+    ignore_message, remove_interest, route_limits, trace,
+};
+use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::proto::route::{
-    GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteLimits, RouteOp, parse_pinned, parse_route,
+    GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteOp, RoutedMessage, parse_pinned, parse_route,
     parse_routed,
 };
 use crate::proto::{ParseError, ProtocolError, encode};
-use crate::quote::Printable;
-
-/// Largest message of an authenticated peer server if the options need no larger one. It is
-/// generous, because the peer has its own `max_payload`.
-const MESSAGE_BYTES_MIN: usize = 64 * 1024 * 1024 + ADDED_HEADER_BYTES_MAX;
-/// Room for the headers that a nats-server adds to the message of a client, in bytes.
-const ADDED_HEADER_BYTES_MAX: usize = 64 * 1024;
-/// Parser limits for a peer server that has not authenticated yet.
-const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
-    line_bytes_max: 4 * 1024,
-    message_bytes_max: 0,
-};
-/// Returns the parser limits for an authenticated peer server. It may send everything that a server
-/// with the options `limits` accepts from its clients.
-pub(crate) fn route_limits(limits: &Limits) -> RouteLimits {
-    // Without a limit, a payload can have the largest size that `max_payload` can be set to.
-    let payload_bytes_max = usize::try_from(limits.payload_bytes_max).unwrap_or(i32::MAX as usize);
-    RouteLimits {
-        line_bytes_max: limits.route_line_bytes_max(),
-        message_bytes_max: (payload_bytes_max + ADDED_HEADER_BYTES_MAX).max(MESSAGE_BYTES_MIN),
-    }
-}
 
 impl Routes {
     /// Delivers the canonical messages at the start of the input of a route, until one has a
@@ -85,6 +64,29 @@ impl Routes {
             }
         }
         Ok(at)
+    }
+
+    /// Delivers a message of a route. `op` is the whole operation.
+    #[inline(always)]
+    fn handle_message(
+        &mut self,
+        deliveries: &mut Deliveries,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        (key, account, late_fence): (ConnKey, AccountId, Option<u32>),
+        routed: &RoutedMessage<'_>,
+        op: &[u8],
+    ) -> Result<Outcome, Blocked> {
+        let sender = Sender {
+            key,
+            account,
+            is_counted: !self.names.is_system(account),
+            late_fence,
+        };
+        let is_allowed =
+            |cx: &Context| may_import(cx, routed) || self.replies.matches(account, routed.subject);
+        let owners = (&mut self.relay, deliveries);
+        deliver_message(owners, parts, edge, sender, (routed, op), is_allowed)
     }
 
     /// Parses the operation at the start of the input of a route.
@@ -279,22 +281,17 @@ fn is_of_dialect_one(op: &RouteOp<'_>) -> bool {
     }
 }
 
-/// Logs an operation in the format of gnatsd 1.4.1, for example `->> [RS+ $G foo]`. INFO is never
-/// logged, and PING and CONNECT are logged elsewhere.
-#[cold]
-pub(crate) fn trace(parts: &mut Parts, key: ConnKey, op: &RouteOp<'_>, bytes: &[u8]) {
-    let (log, peer) = (&mut parts.cx.log, &parts.connections[key].peer);
-    if !matches!(op, RouteOp::Connect(_) | RouteOp::Info(_) | RouteOp::Ping) {
-        let line = bytes.split(|&byte| byte == b'\n').next();
-        let line = Printable(line.unwrap_or_default().trim_ascii_end());
-        log.add(Level::Trace, peer, format_args!("->> [{line}]"));
-    }
-    if let RouteOp::Message(routed) = op {
-        let body = traced_body(routed.subject, routed.body);
-        log.add(
-            Level::Trace,
-            peer,
-            format_args!("->> MSG_PAYLOAD: [{}]", Printable(body)),
-        );
-    }
+/// Returns whether the permissions of routes allow a message from another server.
+///
+/// gnatsd 1.x applies the allow list only to subscriptions, so only the deny list counts for it.
+fn may_import(cx: &Context, routed: &RoutedMessage<'_>) -> bool {
+    let import = cx
+        .config
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.import.as_deref());
+    import.is_none_or(|import| match routed.recipients {
+        Recipients::Interest { .. } => import.may_receive(routed.subject),
+        Recipients::Sid(_) => !import.denies_receiving(routed.subject),
+    })
 }

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use super::Routes;
 use super::channels::Pair;
 use super::dials::server_name;
-use super::session::{Stage, shown};
-use super::{Routes, end, log};
+use super::session::Stage;
 use crate::client::CloseReason;
 use crate::engine::connections::Wait;
 use crate::engine::output::announce_hold;
 use crate::engine::parts::Parts;
+use crate::engine::servers::{end, log, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::link::members::{ClusterId, Member, RouteCommand, RouteEvent, RouteView};

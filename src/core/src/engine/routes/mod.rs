@@ -6,15 +6,14 @@
 //!
 //! ```text
 //!   clients -> shard -> lane -> cluster shard -> route -> other server      (deliver/servers)
-//!   other server -> route -> cluster shard -> lane -> shard -> clients      (from_routes.rs)
+//!   other server -> route -> cluster shard -> lane -> shard -> clients      (servers/messages.rs)
 //! ```
 //!
 //! Every server has a route to every other one, so that a message needs only one hop. It is sent to
 //! another route only for a queue group that has no member left here.
 //!
-//! - `input.rs` handles the operations of other servers, and `interest.rs` stores their interest.
-//! - `accounts.rs` follows changes of the accounts, `names.rs` has their names, and `unknown.rs`
-//!   the interest in those that this server lacks.
+//! - `input.rs` handles the operations of other servers.
+//! - `accounts.rs` follows changes of the accounts.
 //! - `session.rs` handles the start of a connection, and `register.rs` the INFO of other servers.
 //! - `name.rs` decides about the name of the cluster.
 //! - `probe.rs` finds dead routes, and holds duplicates meanwhile.
@@ -27,51 +26,36 @@ mod accounts;
 mod channels;
 mod dials;
 mod fences;
-mod from_routes;
 mod input;
-mod interest;
 mod late_marks;
 mod members;
 mod name;
-mod names;
 mod probe;
 mod register;
 mod reload;
 mod session;
-mod unknown;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::context::Context;
 use super::deliver::Relay;
 use super::parts::Parts;
+use super::servers::{
+    ANNOUNCED_AHEAD_BYTES, Names, Replies, UnknownAccounts, all_ids, recall_interest,
+};
 use super::snapshot::{ConnSnapshot, RouteSnapshot};
 use super::{Edge, Level, Mutant};
-use crate::client::CloseReason;
-use crate::engine::connections::Farewell;
 use crate::interest::ConnKey;
 use crate::link::members::RouteEvent;
 use crate::proto::route::RouteInfo;
 use crate::route::{Address, ClientUrls, DialId, Membership, Mesh, Task};
 use crate::time::Time;
-use accounts::{Replies, all_ids, mesh_config};
+use accounts::{import_permissions, mesh_config};
 use channels::Channels;
-pub(crate) use dials::route_reason;
 use fences::Fences;
-pub(crate) use from_routes::{has_line_break, ignore_message};
-pub(crate) use input::{route_limits, trace};
-pub(crate) use interest::{add_interest, remove_interest, set_weight};
 use members::Members;
-use names::Names;
-pub(crate) use probe::SILENCE_MAX;
-pub(crate) use session::shown;
 use session::{Session, Stage};
-pub(crate) use unknown::Wanted;
 
-/// Maximum number of pending bytes to queue on a new route when announcing existing subscriptions.
-/// The remaining subscriptions follow as the data is sent.
-pub(crate) const ANNOUNCED_AHEAD_BYTES: usize = 64 * 1024;
 /// Number of client subjects or subscriptions rechecked per turn after the route permissions
 /// change.
 const IMPORTS_PER_TURN: u32 = 4096;
@@ -104,10 +88,7 @@ pub(crate) struct Routes {
     client_urls: ClientUrls,
     names: Names,
     replies: Replies,
-    /// Connections with remembered interest in an account that a reload has added.
-    recalls: Vec<(ConnKey, Arc<str>)>,
-    /// Time at which these continue, if a lane was full.
-    recalls_resume_at: Option<Time>,
+    unknown: UnknownAccounts,
     /// Accounts that other servers have announced, and that the resolver should load.
     wanted_accounts: Vec<Box<str>>,
     relay: Relay,
@@ -154,9 +135,8 @@ impl Routes {
             are_urls_changed: false,
             client_urls: ClientUrls::default(),
             names,
-            replies: Replies::new(config),
-            recalls: Vec::new(),
-            recalls_resume_at: None,
+            replies: Replies::new(&config.accounts, import_permissions(config)),
+            unknown: UnknownAccounts::default(),
             wanted_accounts: Vec::new(),
             relay: Relay::default(),
             members: Members::default(),
@@ -171,7 +151,7 @@ impl Routes {
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         let times = [
             self.mesh.next_deadline(),
-            self.recalls_resume_at,
+            self.unknown.next_deadline(),
             self.members.due,
         ];
         times.into_iter().flatten().min()
@@ -195,7 +175,7 @@ impl Routes {
             || self.members.has_work
             || self.is_info_changed
             || !self.removed.is_empty()
-            || !self.recalls.is_empty() && self.recalls_resume_at.is_none()
+            || self.unknown.has_work()
     }
 
     /// Returns the session of a route whose end is not finished.
@@ -282,8 +262,8 @@ impl Routes {
     #[cold]
     pub(crate) fn serve(&mut self, parts: &mut Parts, edge: &mut impl Edge) {
         self.close_removed(parts);
-        if !self.recalls.is_empty() {
-            self.recall_interest(parts, edge);
+        if self.unknown.is_recalling() {
+            recall_interest(self, parts, edge);
         }
         while let Some(task) = self.mesh.next_task(parts.cx.now) {
             match task {
@@ -386,16 +366,4 @@ impl Routes {
         }
         clients.clear_changes();
     }
-}
-
-/// Closes the connection to another server after its pending data.
-pub(crate) fn end(parts: &mut Parts, key: ConnKey, reason: CloseReason) {
-    parts
-        .connections
-        .end(&mut parts.cx, key, reason, Farewell::Flush);
-}
-
-/// Logs a line about the connection to another server.
-pub(crate) fn log(parts: &mut Parts, level: Level, key: ConnKey, text: std::fmt::Arguments<'_>) {
-    parts.cx.log.add(level, &parts.connections[key].peer, text);
 }

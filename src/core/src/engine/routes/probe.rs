@@ -7,12 +7,13 @@
 
 use std::time::Duration;
 
+use super::Routes;
 use super::session::{Session, Stage};
-use super::{Routes, end};
 use crate::client::CloseReason;
 use crate::engine::Edge;
 use crate::engine::connections::Farewell;
 use crate::engine::parts::Parts;
+use crate::engine::servers::{SILENCE_MAX, end};
 use crate::interest::ConnKey;
 use crate::time::Time;
 
@@ -22,8 +23,6 @@ const FIRST_PING_DELAY: Duration = Duration::from_secs(1);
 const PROBE_SILENCE: Duration = Duration::from_secs(1);
 /// How long a peer has to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a peer may leave a PING unanswered and send nothing, until monitoring calls it silent.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Plans the first PING of a route that has just been registered.
 pub(super) fn schedule_first_ping(parts: &mut Parts, key: ConnKey) {

@@ -4,14 +4,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::Routes;
 use super::dials::server_name;
 use super::probe::schedule_first_ping;
-use super::session::{Held, Stage, shown};
-use super::{Routes, end, log};
+use super::session::{Held, Stage};
 use crate::client::CloseReason;
 use crate::engine::connections::{Peer, Wait, Wire};
 use crate::engine::parts::Parts;
 use crate::engine::schedule::Class;
+use crate::engine::servers::{end, log, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::RouteInfo;

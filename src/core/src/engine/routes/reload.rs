@@ -5,12 +5,12 @@
 //! reopened if they need to learn of the change. So are the routes to all Go servers if the
 //! addresses for clients change, because these servers read them only in the first INFO.
 
+use super::Routes;
 use super::accounts::mesh_config;
-use super::interest::count_system;
 use super::session::Stage;
-use super::{Routes, end};
 use crate::client::CloseReason;
 use crate::engine::parts::Parts;
+use crate::engine::servers::{count_system, end};
 use crate::engine::{Edge, EngineConfig, Level};
 use crate::interest::ConnKey;
 use crate::proto::route::RouteInfo;

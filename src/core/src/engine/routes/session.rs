@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::Routes;
 use super::late_marks::LateMarks;
-use super::unknown::UnknownInterest;
-use super::{Routes, end, log};
 use crate::accounts::AccountId;
 use crate::client::CloseReason;
 use crate::engine::connections::Wait;
 use crate::engine::parts::Parts;
+use crate::engine::servers::{end, log, shown};
 use crate::engine::{Level, NewConnection};
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::{Dialect, RouteConnect, RouteInfo};
@@ -36,8 +36,6 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after an error in which it counts as the reason for the end of a connection.
 const ERROR_AGE_MAX: Duration = Duration::from_secs(1);
-/// Maximum length in bytes of a text of another server that is kept for logs and pages.
-const TEXT_BYTES_MAX: usize = 256;
 
 /// Handshake state of a route connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,12 +82,6 @@ pub(super) struct Session {
     pub(super) is_pinned: bool,
     /// Accounts whose interest this server announces on the connection.
     pub(super) carried: Carried,
-    /// Interest of the peer in accounts that this server lacks.
-    pub(super) unknown: UnknownInterest,
-    /// Whether the log has said that there is such interest.
-    pub(super) has_unknown_accounts: bool,
-    /// Whether the log has said that some of it did not fit.
-    pub(super) has_lost_interest: bool,
     /// Accounts with imported services in which the peer has announced interest.
     pub(super) heard_of: BTreeSet<AccountId>,
     /// Number of subscriptions that the peer has in the system account.
@@ -120,11 +112,6 @@ pub(super) struct Held {
     pub(super) older: ConnKey,
     /// Time before which the connection is not closed.
     pub(super) until: Time,
-}
-
-/// Returns the printable start of a text of another server.
-pub(crate) fn shown(text: &[u8]) -> Printable<'_> {
-    Printable(&text[..text.len().min(TEXT_BYTES_MAX)])
 }
 
 impl Session {
@@ -177,9 +164,6 @@ impl Routes {
             is_main: false,
             is_pinned: false,
             carried: Carried::Nothing,
-            unknown: UnknownInterest::default(),
-            has_unknown_accounts: false,
-            has_lost_interest: false,
             heard_of: BTreeSet::new(),
             system_subscriptions: 0,
             accepts_updates: false,

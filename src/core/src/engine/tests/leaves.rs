@@ -13,8 +13,9 @@ use super::lanes::{Conn, Shards};
 use super::test_shard::{TestShard, config, info, millis};
 use crate::auth::{AuthRules, Credentials, Login, User};
 use crate::client::CloseReason;
+use crate::dial::ServerUrl;
 use crate::engine::{EngineConfig, NewConnection, PortRules, Timeouts};
-use crate::leaf::{HubGreeting, HubUrl, LeafConfig, Remote};
+use crate::leaf::{HubGreeting, LeafConfig, Remote};
 use crate::permissions::{Permissions, Rules};
 use crate::port::PortKind;
 use crate::proto::leaf::HubInfo;
@@ -27,7 +28,7 @@ struct Server(Shards);
 
 /// Returns a remote in `$G` with a password.
 fn remote() -> Remote {
-    let url = HubUrl {
+    let url = ServerUrl {
         address: Address::parse("hub:7422").unwrap(),
         requires_tls: false,
         websocket_path: None,

@@ -14,7 +14,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use crate::shard::control::Control;
 use crate::shard::handshake::SlowStep;
-use crate::shard::leaf_socket::LeafSocket;
+use crate::shard::server_socket::ServerSocket;
 
 /// Thread pool for slow TLS handshake steps. The threads are spawned on first use.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl HandshakeHelpers {
     }
 
     /// Sends a leaf node to the shard for servers, which is the last one.
-    pub(super) fn pass_on(&self, leaf: LeafSocket) {
+    pub(super) fn pass_on(&self, leaf: ServerSocket) {
         if let Some(shard) = self.shards.get().and_then(|all| all.last()) {
             // Sending fails only if the server has stopped.
             let _ = shard.send(Control::OpenLeaf(Box::new(leaf)));

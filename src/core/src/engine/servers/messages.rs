@@ -1,10 +1,9 @@
 //! Hands the messages of other servers to the delivery pipeline, which takes them to the shards of
 //! their receivers.
 
-use super::Routes;
 use crate::accounts::AccountId;
 use crate::engine::context::Context;
-use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relayed, Traces};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed, Traces};
 use crate::engine::imports::{is_special, measured_shard, reply_shard};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, FullLane, Needs};
@@ -12,70 +11,82 @@ use crate::engine::refs::Source;
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
-use crate::proto::route::{Recipients, RoutedMessage};
+use crate::proto::route::RoutedMessage;
 use crate::proto::trace::{is_only_traced, is_traced};
 use crate::quote::Quoted;
 use crate::shard_set::ShardSet;
 use crate::subject::is_service_reply;
 
-impl Routes {
-    /// Delivers a message from another server to the clients of this one. `op` is the whole
-    /// operation.
-    #[inline(always)]
-    pub(super) fn handle_message(
-        &mut self,
-        deliveries: &mut Deliveries,
-        parts: &mut Parts,
-        edge: &mut impl Edge,
-        (key, account, late_fence): (ConnKey, AccountId, Option<u32>),
-        routed: &RoutedMessage<'_>,
-        op: &[u8],
-    ) -> Result<Outcome, Blocked> {
-        let conn = parts.connections[key].id();
-        let (is_imported, source) = (is_imported(routed), Source::Conn(conn));
-        let found = match is_imported {
-            true => deliveries.find_own_receivers(parts, source, account, routed.subject)?,
-            false => deliveries.find_receivers(parts, source, account, routed.subject)?,
-        };
-        let requester = match is_special(routed.subject) {
-            true => reserve_for_requester(parts, edge, account, routed)?,
-            false => None,
-        };
-        deliveries.reserve(parts, edge, source, found)?;
-        if !self.names.is_system(account) {
-            let (route, bytes) = (&mut parts.connections[key], routed.body.len() as u64);
-            route.count_received_in(&mut parts.cx, |_| account, routed.subject, 1, bytes);
-        }
-        parts.cx.charge_interest(&mut parts.interest);
-        if !may_import(&parts.cx, routed) && !self.replies.matches(account, routed.subject) {
-            return Ok(Outcome::Plain);
-        }
-        let mut trace = None;
-        if is_traced(routed.body, routed.headers_len.unwrap_or(0)) {
-            let publish = routed.as_publish();
-            if Traces::is_asked_by_route(parts, key, publish.header_bytes()) {
-                trace = Some(deliveries.begin_trace(parts, edge, (key, account), &publish));
-            } else if is_only_traced(publish.header_bytes()) {
-                return Ok(Outcome::Settled);
-            }
-        }
-        let relayed = Relayed {
-            conn,
-            account,
-            routed,
-            op,
-            is_imported,
-            is_for_all_groups: false,
-            late_fence,
-            requester,
-            trace,
-        };
-        let outcome = self.relay.deliver(deliveries, parts, edge, found, relayed);
-        Ok(trace.map_or(outcome, |trace| {
-            deliveries.traces().end(parts, edge, trace);
-            Outcome::Settled
-        }))
+/// The connection that has brought a message, and what it says about that.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender {
+    pub(crate) key: ConnKey,
+    pub(crate) account: AccountId,
+    /// Whether the counters include the message.
+    pub(crate) is_counted: bool,
+    /// The oldest fence for which the route of the message is late.
+    pub(crate) late_fence: Option<u32>,
+}
+
+/// Delivers a message of another server that names its account, if that `is_allowed`. `op` is the
+/// whole operation.
+///
+/// # Errors
+/// Returns what the message must wait for.
+#[inline(always)]
+pub(crate) fn deliver_message(
+    (relay, deliveries): (&mut Relay, &mut Deliveries),
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    sender: Sender,
+    (routed, op): (&RoutedMessage<'_>, &[u8]),
+    is_allowed: impl FnOnce(&Context) -> bool,
+) -> Result<Outcome, Blocked> {
+    let Sender { key, account, .. } = sender;
+    let conn = parts.connections[key].id();
+    let (is_imported, source) = (is_imported(routed), Source::Conn(conn));
+    let found = match is_imported {
+        true => deliveries.find_own_receivers(parts, source, account, routed.subject)?,
+        false => deliveries.find_receivers(parts, source, account, routed.subject)?,
+    };
+    let requester = match is_special(routed.subject) {
+        true => reserve_for_requester(parts, edge, account, routed)?,
+        false => None,
+    };
+    deliveries.reserve(parts, edge, source, found)?;
+    if sender.is_counted {
+        let (route, bytes) = (&mut parts.connections[key], routed.body.len() as u64);
+        route.count_received_in(&mut parts.cx, |_| account, routed.subject, 1, bytes);
     }
+    parts.cx.charge_interest(&mut parts.interest);
+    if !is_allowed(&parts.cx) {
+        return Ok(Outcome::Plain);
+    }
+    let mut trace = None;
+    if is_traced(routed.body, routed.headers_len.unwrap_or(0)) {
+        let publish = routed.as_publish();
+        if Traces::is_asked_by_route(parts, key, publish.header_bytes()) {
+            trace = Some(deliveries.begin_trace(parts, edge, (key, account), &publish));
+        } else if is_only_traced(publish.header_bytes()) {
+            return Ok(Outcome::Settled);
+        }
+    }
+    let relayed = Relayed {
+        conn,
+        account,
+        routed,
+        op,
+        is_imported,
+        is_for_all_groups: false,
+        late_fence: sender.late_fence,
+        requester,
+        trace,
+    };
+    let outcome = relay.deliver(deliveries, parts, edge, found, relayed);
+    Ok(trace.map_or(outcome, |trace| {
+        deliveries.traces().end(parts, edge, trace);
+        Outcome::Settled
+    }))
 }
 
 /// Returns whether a message has passed a service import. A Go server marks nothing, but only an
@@ -145,19 +156,4 @@ pub(crate) fn ignore_message(parts: &mut Parts, key: ConnKey, routed: &RoutedMes
     cx.log.add(Level::Warn, &connection.peer, text);
     cx.quota.charge(subject.len() * QUOTED_BYTE_WORK);
     connection.count_received(cx, routed.subject, 1, routed.body.len() as u64);
-}
-
-/// Returns whether the permissions of routes allow a message from another server.
-///
-/// gnatsd 1.x applies the allow list only to subscriptions, so only the deny list counts for it.
-fn may_import(cx: &Context, routed: &RoutedMessage<'_>) -> bool {
-    let import = cx
-        .config
-        .cluster
-        .as_ref()
-        .and_then(|cluster| cluster.import.as_deref());
-    import.is_none_or(|import| match routed.recipients {
-        Recipients::Interest { .. } => import.may_receive(routed.subject),
-        Recipients::Sid(_) => !import.denies_receiving(routed.subject),
-    })
 }

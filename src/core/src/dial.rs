@@ -1,29 +1,79 @@
-//! Decides when a remote dials, and which of its addresses.
+//! Decides when a server dials a *remote*, and which of its addresses.
+//!
+//! A remote is a hub or another cluster. It has several addresses, and needs one connection.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{HubDial, HubUrl, LeafConfig, Remote};
-use crate::proto::leaf::HubInfo;
+use crate::auth::Secret;
 use crate::rng::Rng;
 use crate::route::{Address, DialId, Failure};
 use crate::time::Time;
 
-/// Most addresses that a hub can add to a remote.
+/// Most addresses that other servers can add to a remote.
 const DISCOVERED_MAX: usize = 256;
 /// Shortest time between two attempts of a remote.
 const DELAY_MIN: Duration = Duration::from_millis(10);
 
-/// A remote, and the state of the attempts to reach its hub.
+/// URL of a remote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerUrl {
+    /// Host and port.
+    pub address: Address,
+    /// Whether the scheme is `tls` or `wss`, or an earlier connection of the remote had TLS.
+    pub requires_tls: bool,
+    /// Path and query of a WebSocket URL, without `/leafnode`. `None` for other URLs.
+    pub websocket_path: Option<String>,
+    /// Decoded user and password. A user without a password may be a token.
+    pub credentials: Option<(Secret, Option<Secret>)>,
+}
+
+impl fmt::Display for ServerUrl {
+    /// Writes only `host:port`, so that no login reaches a log or a page.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Address { host, port } = &self.address;
+        match host.contains(':') {
+            true => write!(f, "[{host}]:{port}"),
+            false => write!(f, "{host}:{port}"),
+        }
+    }
+}
+
+/// Request to connect to a remote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerDial<R> {
+    /// Identifies the attempt when its result is reported.
+    pub id: DialId,
+    /// Options of the connection.
+    pub remote: Arc<R>,
+    /// A configured URL, or a discovered address with the scheme and the login of such a URL.
+    pub url: ServerUrl,
+    /// Host against which the certificate of the other server is verified.
+    pub certificate_host: String,
+}
+
+/// Options of a remote. A reload keeps its connection if they stay equal.
+pub(crate) trait Destination: Clone + PartialEq {
+    /// Returns the configured URLs.
+    fn urls(&self) -> &[ServerUrl];
+
+    /// Returns whether these are tried in their order.
+    fn keeps_order(&self) -> bool {
+        false
+    }
+}
+
+/// A remote, and the state of the attempts to reach it.
 #[derive(Debug)]
-pub(crate) struct Target {
-    remote: Arc<Remote>,
+pub(crate) struct Target<R> {
+    remote: Arc<R>,
     /// The configured URLs in the order of the attempts, and then the discovered ones.
-    urls: Vec<HubUrl>,
+    urls: Vec<ServerUrl>,
     /// Position of the URL for the next attempt.
     next: usize,
     /// Attempt that is under way, or that has led to the open connection.
-    attempt: Option<HubDial>,
+    attempt: Option<ServerDial<R>>,
     /// Time of the next attempt.
     due: Time,
     /// Number of failed attempts since the last connection.
@@ -35,8 +85,8 @@ pub(crate) struct Target {
     last_error: Option<String>,
 }
 
-impl Target {
-    pub(crate) fn remote(&self) -> &Remote {
+impl<R: Destination> Target<R> {
+    pub(crate) fn remote(&self) -> &Arc<R> {
         &self.remote
     }
 
@@ -60,20 +110,25 @@ impl Target {
         self.last_error.as_deref()
     }
 
-    fn begin(&mut self, id: DialId) -> HubDial {
+    /// Returns whether there is an address to dial, and no attempt or connection.
+    fn is_waiting(&self) -> bool {
+        self.attempt.is_none() && !self.urls.is_empty()
+    }
+
+    fn begin(&mut self, id: DialId) -> ServerDial<R> {
         let at = self.next % self.urls.len();
         self.next = at + 1;
         let url = self.urls[at].clone();
-        // Hubs report IP addresses, but most certificates have only names.
-        let has_name = |url: &&HubUrl| url.address.socket().is_none();
-        let needs_name = at >= self.remote.urls.len() && !has_name(&&url);
+        // Servers report IP addresses, but most certificates have only names.
+        let has_name = |url: &&ServerUrl| url.address.socket().is_none();
+        let needs_name = at >= self.remote.urls().len() && !has_name(&&url);
         let named = self
             .remote
-            .urls
+            .urls()
             .iter()
             .find(has_name)
             .filter(|_| needs_name);
-        let dial = HubDial {
+        let dial = ServerDial {
             id,
             remote: Arc::clone(&self.remote),
             certificate_host: named.unwrap_or(&url).address.host.clone(),
@@ -85,8 +140,8 @@ impl Target {
 
 /// State of all remotes. Each has at most one attempt or connection, and dials for ever.
 #[derive(Debug)]
-pub(crate) struct Dialler {
-    targets: Vec<Target>,
+pub(crate) struct Dialler<R> {
+    targets: Vec<Target<R>>,
     delay: Duration,
     /// Earliest time at which a remote dials, which each turn reads.
     deadline: Option<Time>,
@@ -94,7 +149,7 @@ pub(crate) struct Dialler {
     rng: Rng,
 }
 
-impl Dialler {
+impl<R: Destination> Dialler<R> {
     pub(crate) fn new(seed: u64) -> Self {
         Dialler {
             targets: Vec::new(),
@@ -107,10 +162,10 @@ impl Dialler {
 
     /// Applies new options. The attempts and connections of removed remotes are no longer
     /// [found](Self::attempt).
-    pub(crate) fn configure(&mut self, config: &LeafConfig, now: Time) {
-        self.delay = config.reconnect_delay.max(DELAY_MIN);
+    pub(crate) fn configure(&mut self, remotes: &[Arc<R>], delay: Duration, now: Time) {
+        self.delay = delay.max(DELAY_MIN);
         let mut old = std::mem::take(&mut self.targets);
-        for remote in config.remotes.iter().filter(|it| !it.urls.is_empty()) {
+        for remote in remotes {
             let target = match old.iter().position(|it| it.remote == *remote) {
                 Some(at) => old.remove(at),
                 None => self.new_target(remote, now),
@@ -120,9 +175,9 @@ impl Dialler {
         self.update_deadline();
     }
 
-    fn new_target(&mut self, remote: &Arc<Remote>, now: Time) -> Target {
-        let mut urls = remote.urls.clone();
-        if !remote.keeps_order {
+    fn new_target(&mut self, remote: &Arc<R>, now: Time) -> Target<R> {
+        let mut urls = remote.urls().to_vec();
+        if !remote.keeps_order() {
             shuffle(&mut urls, &mut self.rng);
         }
         Target {
@@ -139,7 +194,7 @@ impl Dialler {
         }
     }
 
-    pub(crate) fn targets(&self) -> &[Target] {
+    pub(crate) fn targets(&self) -> &[Target<R>] {
         &self.targets
     }
 
@@ -149,14 +204,14 @@ impl Dialler {
     }
 
     fn update_deadline(&mut self) {
-        let waiting = self.targets.iter().filter(|it| it.attempt.is_none());
+        let waiting = self.targets.iter().filter(|it| it.is_waiting());
         self.deadline = waiting.map(|it| it.due).min();
     }
 
     /// Begins an attempt that is due.
-    pub(crate) fn next_dial(&mut self, now: Time) -> Option<HubDial> {
+    pub(crate) fn next_dial(&mut self, now: Time) -> Option<ServerDial<R>> {
         self.deadline.filter(|&due| due <= now)?;
-        let is_due = |it: &&mut Target| it.attempt.is_none() && it.due <= now;
+        let is_due = |it: &&mut Target<R>| it.is_waiting() && it.due <= now;
         self.last_id += 1;
         let dial = self
             .targets
@@ -168,7 +223,7 @@ impl Dialler {
     }
 
     /// Returns an attempt, unless it has ended or its remote was removed.
-    pub(crate) fn attempt(&self, id: DialId) -> Option<&HubDial> {
+    pub(crate) fn attempt(&self, id: DialId) -> Option<&ServerDial<R>> {
         self.targets[self.position(id)?].attempt.as_ref()
     }
 
@@ -203,12 +258,12 @@ impl Dialler {
         {
             dial.url.requires_tls = true;
             for (at, url) in urls.iter_mut().enumerate() {
-                url.requires_tls |= at >= remote.urls.len() || url.address == dial.url.address;
+                url.requires_tls |= at >= remote.urls().len() || url.address == dial.url.address;
             }
         }
     }
 
-    /// Records that the hub has accepted the login of an attempt.
+    /// Records that the other server has accepted the login of an attempt.
     pub(crate) fn establish(&mut self, id: DialId) {
         if let Some(at) = self.position(id) {
             let target = &mut self.targets[at];
@@ -218,26 +273,14 @@ impl Dialler {
         }
     }
 
-    /// Replaces the discovered addresses of an attempt's remote with those in `info`. They get the
-    /// scheme and the login of that attempt.
-    pub(crate) fn discover(&mut self, id: DialId, info: &HubInfo) {
-        let Some(Target {
-            remote,
-            urls,
-            attempt: Some(dial),
-            ..
-        }) = self.position(id).map(|at| &mut self.targets[at])
-        else {
+    /// Replaces the discovered addresses of a remote, unless none are `reported`. They get the
+    /// scheme and the login of `model`.
+    pub(crate) fn discover(&mut self, remote: &Arc<R>, model: &ServerUrl, reported: &[String]) {
+        let target = self.targets.iter_mut().find(|it| it.remote == *remote);
+        let Some(Target { urls, .. }) = target.filter(|_| !reported.is_empty()) else {
             return;
         };
-        let reported = match dial.url.websocket_path {
-            Some(_) => &info.ws_connect_urls[..],
-            None => info.leafnode_urls.as_deref().unwrap_or_default(),
-        };
-        if remote.ignores_discovered || reported.is_empty() {
-            return;
-        }
-        urls.truncate(remote.urls.len());
+        urls.truncate(remote.urls().len());
         let printable = reported
             .iter()
             .filter(|it| it.bytes().all(|byte| byte.is_ascii_graphic()));
@@ -246,14 +289,15 @@ impl Dialler {
             .filter_map(|it| Address::parse(it))
         {
             if urls.iter().all(|url| url.address != address) {
-                urls.push(HubUrl {
+                urls.push(ServerUrl {
                     address,
-                    ..dial.url.clone()
+                    ..model.clone()
                 });
             }
         }
-        // The leaves of a lost hub spread over the other members.
-        shuffle(&mut urls[remote.urls.len()..], &mut self.rng);
+        // Those who have lost a server spread over the other members.
+        shuffle(&mut urls[remote.urls().len()..], &mut self.rng);
+        self.update_deadline();
     }
 
     /// Ends an attempt or its connection, and plans the next one after at least `pause`. Returns
@@ -268,7 +312,7 @@ impl Dialler {
         let at = self.position(id)?;
         let target = &mut self.targets[at];
         let has_failed = target.down_since.is_some();
-        // Without a random part, all leaves of a hub would return at the same moment.
+        // Without a random part, all who dial a server would return at the same moment.
         let jitter = self.delay / 1024 * self.rng.below(1024 * usize::from(has_failed)) as u32;
         target.due = now + self.delay.max(pause) + jitter;
         target.attempt = None;
@@ -284,7 +328,7 @@ impl Dialler {
     }
 }
 
-fn shuffle(urls: &mut [HubUrl], rng: &mut Rng) {
+fn shuffle(urls: &mut [ServerUrl], rng: &mut Rng) {
     for at in 1..urls.len() {
         urls.swap(at, rng.below(at + 1));
     }
@@ -293,11 +337,12 @@ fn shuffle(urls: &mut [HubUrl], rng: &mut Rng) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leaf::{HubDial, Remote};
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn config(addresses: &[&str]) -> LeafConfig {
-        let url = |text: &&str| HubUrl {
+    fn config(addresses: &[&str]) -> [Arc<Remote>; 1] {
+        let url = |text: &&str| ServerUrl {
             address: Address::parse(text).unwrap(),
             requires_tls: true,
             websocket_path: None,
@@ -308,21 +353,17 @@ mod tests {
             keeps_order: true,
             ..Remote::default()
         };
-        LeafConfig {
-            remotes: vec![Arc::new(remote)],
-            reconnect_delay: SECOND,
-            ..LeafConfig::default()
-        }
+        [Arc::new(remote)]
     }
 
-    fn start(addresses: &[&str]) -> (Dialler, HubDial) {
+    fn start(addresses: &[&str]) -> (Dialler<Remote>, HubDial) {
         let mut dialler = Dialler::new(1);
-        dialler.configure(&config(addresses), Time::ZERO);
+        dialler.configure(&config(addresses), SECOND, Time::ZERO);
         let first = dialler.next_dial(Time::ZERO).unwrap();
         (dialler, first)
     }
 
-    fn fail(dialler: &mut Dialler, dial: &HubDial) -> HubDial {
+    fn fail(dialler: &mut Dialler<Remote>, dial: &HubDial) -> HubDial {
         dialler.end(dial.id, "refused", Duration::ZERO, Time::ZERO);
         assert_eq!(dialler.next_dial(Time::ZERO + SECOND / 2), None);
         dialler.next_dial(Time::ZERO + 2 * SECOND).unwrap()
@@ -344,20 +385,14 @@ mod tests {
     fn discovered_address_inherits_tls_login_and_name() {
         let (mut dialler, first) = start(&["hub:1"]);
         for reported in ["10.0.0.1:2", "10.0.0.2:3"] {
-            let leafnode_urls = Some(vec![reported.into(), "hub:1".into(), "a\nb:4".into()]);
-            dialler.discover(
-                first.id,
-                &HubInfo {
-                    leafnode_urls,
-                    ..HubInfo::default()
-                },
-            );
+            let reported = [reported.into(), "hub:1".into(), "a\nb:4".into()];
+            dialler.discover(&first.remote, &first.url, &reported);
         }
         let second = fail(&mut dialler, &first);
         let address = Address::parse("10.0.0.2:3").unwrap();
         assert_eq!(
             second.url,
-            HubUrl {
+            ServerUrl {
                 address,
                 ..first.url.clone()
             }
@@ -369,9 +404,9 @@ mod tests {
     #[test]
     fn only_a_changed_remote_loses_its_attempt() {
         let (mut dialler, first) = start(&["a:1"]);
-        dialler.configure(&config(&["a:1"]), Time::ZERO);
+        dialler.configure(&config(&["a:1"]), SECOND, Time::ZERO);
         assert_eq!(dialler.attempt(first.id), Some(&first));
-        dialler.configure(&config(&["b:1"]), Time::ZERO);
+        dialler.configure(&config(&["b:1"]), SECOND, Time::ZERO);
         assert_eq!(dialler.attempt(first.id), None);
     }
 }

@@ -7,7 +7,7 @@ use crate::bytes::bytes_equal;
 
 /// Names of the accounts.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(crate) struct Names {
     /// Names by account id. That of a removed account stays, because its subscriptions end later.
     by_id: Vec<Option<Arc<str>>>,
     /// Name and id of the account that was found last.
@@ -20,7 +20,7 @@ impl Names {
     ///
     /// # Cost
     /// Linear in the number of `changed` accounts.
-    pub(super) fn update(&mut self, accounts: &Accounts, changed: &[AccountId]) {
+    pub(crate) fn update(&mut self, accounts: &Accounts, changed: &[AccountId]) {
         self.last = None;
         self.system = accounts.system().map(|account| account.id());
         for account in changed.iter().filter_map(|&id| accounts.get(id)) {
@@ -34,7 +34,7 @@ impl Names {
 
     /// Returns the id of the account `name`, if it is among `accounts`.
     #[inline(always)]
-    pub(super) fn find(&mut self, accounts: &Accounts, name: &[u8]) -> Option<AccountId> {
+    pub(crate) fn find(&mut self, accounts: &Accounts, name: &[u8]) -> Option<AccountId> {
         match &self.last {
             Some((last, id)) if last.len() == name.len() && bytes_equal(last.as_bytes(), name) => {
                 Some(*id)
@@ -52,18 +52,18 @@ impl Names {
 
     /// Returns the name of an account that the server has or has had.
     #[inline]
-    pub(super) fn name(&self, id: AccountId) -> Option<&str> {
+    pub(crate) fn name(&self, id: AccountId) -> Option<&str> {
         self.by_id.get(id.index())?.as_deref()
     }
 
     /// Returns whether `id` is the system account. The counters of routes leave it out, so that
     /// they show only the traffic of clients.
     #[inline(always)]
-    pub(super) fn is_system(&self, id: AccountId) -> bool {
+    pub(crate) fn is_system(&self, id: AccountId) -> bool {
         id != AccountId::DEFAULT && self.system == Some(id)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
         self.by_id.iter().flatten().map(|name| &**name)
     }
 }

@@ -1,7 +1,6 @@
 //! Stores the interest of other servers as subscriptions of their connections.
 
 use super::names::Names;
-use super::unknown::Wanted;
 use crate::accounts::AccountId;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{FullLane, Needs};
@@ -16,6 +15,20 @@ const GROUP_MEMBERS_MAX: u32 = 4096;
 /// Most bytes of subjects and names for one queue group on a route. A group with very long texts
 /// gets fewer members, so that a single line cannot use hundreds of megabytes.
 const GROUP_TEXT_BYTES_MAX: u32 = 1024 * 1024;
+
+/// Interest of another server in a subject.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted<'a> {
+    /// Cluster of leaf nodes. Empty for the clients of the server itself.
+    pub(crate) origin: &'a [u8],
+    /// Name of the account. Empty on a leaf connection.
+    pub(crate) account: &'a [u8],
+    pub(crate) subject: &'a [u8],
+    /// Name of the queue group. Empty if there is none.
+    pub(crate) queue: &'a [u8],
+    /// Number of subscriptions. 0 ends the interest.
+    pub(crate) weight: u32,
+}
 
 /// Adds a subscription of another server, if the permissions allow it.
 pub(crate) fn add_interest(
@@ -154,7 +167,7 @@ pub(crate) fn set_weight(
 ///
 /// # Cost
 /// Linear in the number of subscriptions of the route.
-pub(super) fn remove_account(
+pub(crate) fn remove_account(
     parts: &mut Parts,
     key: ConnKey,
     names: &Names,
@@ -184,7 +197,7 @@ pub(super) fn remove_account(
 ///
 /// # Cost
 /// Linear in the number of subscriptions of the route.
-pub(super) fn count_system(parts: &Parts, key: ConnKey, names: &Names) -> usize {
+pub(crate) fn count_system(parts: &Parts, key: ConnKey, names: &Names) -> usize {
     let subs = parts.interest.of_conn(&parts.connections[key].subs);
     subs.filter(|&id| names.is_system(parts.interest.sub(id).account()))
         .count()

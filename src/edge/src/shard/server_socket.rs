@@ -13,13 +13,13 @@ use super::sockets::{Socket, Sockets};
 
 /// Socket of a leaf connection that no shard watches.
 #[derive(Debug)]
-pub struct LeafSocket {
+pub struct ServerSocket {
     stream: TcpStream,
     layers: Layers,
     connection: NewConnection,
 }
 
-impl LeafSocket {
+impl ServerSocket {
     pub(super) fn new(stream: TcpStream, layers: Layers, connection: NewConnection) -> Self {
         let connection = NewConnection {
             kind: PortKind::Leaf,
@@ -27,7 +27,7 @@ impl LeafSocket {
             is_refused: false,
             ..connection
         };
-        LeafSocket {
+        ServerSocket {
             stream,
             layers,
             connection,
