@@ -105,6 +105,7 @@ impl ActiveConfig {
                 PortKind::Mqtt => "mqtt",
                 PortKind::Route => "cluster",
                 PortKind::Leaf => "leafnodes",
+                PortKind::Gateway => "gateway",
             };
             Some((name, port.tls.as_ref()?))
         })

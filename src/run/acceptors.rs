@@ -61,7 +61,7 @@ impl Acceptors {
             PortKind::Client | PortKind::WebSocket | PortKind::Mqtt => {
                 (Arc::clone(&self.counts), 0)
             }
-            PortKind::Route | PortKind::Leaf => {
+            PortKind::Route | PortKind::Leaf | PortKind::Gateway => {
                 (Arc::new(OpenCounts::new(1)), self.shards.len() - 1)
             }
         };

@@ -1,4 +1,4 @@
-//! Configures the routes to other servers, and tells clients about the cluster.
+//! Configures the routes and the gateways, and tells clients about the cluster.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -8,8 +8,10 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, bounded, never};
 use gnatsd_config::{ClusterOptions, Options, PortAddress};
 use gnatsd_core::engine::{ClusterConfig, EngineConfig};
+use gnatsd_core::gateway::GatewayConfig;
 use gnatsd_core::permissions::{AccessLists, Permissions, Rules};
 use gnatsd_core::port::{PortKind, Ports};
+use gnatsd_core::proto::gateway::GatewayInfo;
 use gnatsd_core::proto::info::ServerInfo;
 use gnatsd_core::proto::route::{ChannelOffer, RouteInfo};
 use gnatsd_core::proto::trace::PROTO_WITH_TRACES;
@@ -183,6 +185,59 @@ pub(super) fn advertise_leaf_port(
             cluster.info.leafnode_urls.clone_from(urls);
         }
     }
+}
+
+/// Adds the configuration for the gateways, and their address to the INFO for routes.
+pub(super) fn add_gateways(
+    engine: &mut EngineConfig,
+    options: &Options,
+    bound: &Ports<SocketAddr>,
+) {
+    let kind = PortKind::Gateway;
+    let (Some(block), Some(address), Some(bound)) =
+        (&options.gateway, options.address(kind), bound.get(kind))
+    else {
+        return;
+    };
+    // A machine without a network can still have several clusters.
+    let local = || host_port(&Ipv4Addr::LOCALHOST.to_string(), bound.port());
+    let url = port_urls(address, bound.port())
+        .into_iter()
+        .next()
+        .unwrap_or_else(local);
+    if let Some(cluster) = &mut engine.cluster {
+        cluster.info.gateway_url.clone_from(&url);
+    }
+    let (client, login) = (&engine.info, &block.login);
+    let has_login = !login.user.is_empty();
+    engine.gateway = Some(GatewayConfig {
+        info: GatewayInfo {
+            server_id: client.server_id.clone(),
+            server_name: client.server_name.clone(),
+            version: client.version.clone(),
+            proto: PROTO_WITH_TRACES,
+            headers: client.headers,
+            auth_required: has_login,
+            tls_required: block.tls.is_some(),
+            max_payload: client.max_payload,
+            gateway: block.name.clone(),
+            gateway_url: url,
+            gateway_nrp: true,
+            gateway_iom: true,
+            via: true,
+            streams: options.jetstream.is_some(),
+            ..GatewayInfo::default()
+        },
+        remotes: block
+            .clusters
+            .iter()
+            .map(|it| Arc::clone(&it.remote))
+            .collect(),
+        credentials: has_login.then(|| (login.user.clone(), login.password.clone())),
+        rejects_unknown: block.rejects_unknown,
+        retries: block.connect_retries,
+        has_backoff: block.connect_backoff,
+    });
 }
 
 /// Builds the configuration for the routes, or returns `None` outside of a cluster.

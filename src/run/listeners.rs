@@ -155,6 +155,7 @@ impl Listener {
             PortKind::Mqtt => format!("Unable to listen for MQTT connections: {text}"),
             PortKind::Leaf => format!("Error listening on leafnode port: {port} - {text}"),
             PortKind::Route => format!("Error listening on router port: {port} - {text}"),
+            PortKind::Gateway => format!("Error listening on gateway port: {port} - {text}"),
         })
     }
 
@@ -186,6 +187,7 @@ impl Listener {
             PortKind::Mqtt => info!("Listening for MQTT clients on {scheme}://{address}"),
             PortKind::Leaf => info!("Listening for leafnode connections on {address}"),
             PortKind::Route => info!("Listening for route connections on {address}"),
+            PortKind::Gateway => info!("Listening for gateways connections on {address}"),
         }
         if ports.get(kind).is_some_and(|it| it.accepts_proxy_header) {
             let is_websocket = kind == PortKind::WebSocket;

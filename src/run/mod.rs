@@ -55,7 +55,7 @@ use crate::jetstream::{JetStream, Store};
 use crate::system::System;
 use crate::system::resolver::{NewAccounts, Resolver};
 use acceptors::Acceptors;
-use cluster::{OtherServers, advertise_leaf_port, cluster_config};
+use cluster::{OtherServers, add_gateways, advertise_leaf_port, cluster_config};
 use health::HealthThread;
 use lame_duck::LameDuck;
 use listeners::Listeners;
@@ -368,6 +368,7 @@ fn shard_config(
     engine.moves_connections &= shards.clients > 1;
     engine.cluster = cluster_config(&prepared.options, bound, &engine.info);
     advertise_leaf_port(engine, &prepared.options, bound);
+    add_gateways(engine, &prepared.options, bound);
     config
 }
 

@@ -77,6 +77,7 @@ fn content(prepared: &Prepared, bound: &Ports<SocketAddr>) -> io::Result<Vec<u8>
             PortKind::WebSocket => (3, "websocket"),
             PortKind::Leaf => (4, "leafnodes"),
             PortKind::Mqtt => (5, "mqtt"),
+            PortKind::Gateway => (6, "gateway"),
         };
         let scheme = kind.scheme(
             prepared

@@ -201,7 +201,7 @@ fn watch_leaves(pages: &Arc<Pages>) -> io::Result<EventSender> {
         select.recv(events.channel());
         loop {
             select.ready();
-            if let Some(SystemEvent::LeafJoined) = events.take(1).next() {
+            if let Some(SystemEvent::RemoteJoined) = events.take(1).next() {
                 retry_origins(&pages);
             }
         }

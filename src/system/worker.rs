@@ -225,7 +225,7 @@ impl Worker {
                     .get()
                     .into_iter()
                     .for_each(|it| it.suggest(&name)),
-                SystemEvent::LeafJoined => {
+                SystemEvent::RemoteJoined => {
                     retry_origins(&self.shared.pages);
                     if self.shared.pages.config().options.has_system_remote() {
                         self.shared

@@ -11,8 +11,8 @@ use gnatsd_core::engine::Limits;
 use gnatsd_host::text::{duration_text, host_port};
 
 use super::settings::{
-    Advertise, Authorization, ClusterOptions, JetStreamOptions, LeafOptions, MonitoringOptions,
-    Options, ResolverOptions, TlsOptions,
+    Advertise, Authorization, ClusterOptions, GatewayOptions, JetStreamOptions, LeafOptions,
+    MonitoringOptions, Options, ResolverOptions, TlsOptions,
 };
 use super::url::Url;
 
@@ -95,6 +95,7 @@ impl Changes {
             websocket: _,
             mqtt: _,
             leaves: _,
+            gateway: _,
         } = new;
         self.compare_fixed(old, new);
         self.compare_advertise(old.client_advertise.as_ref(), client_advertise.as_ref());
@@ -148,6 +149,7 @@ impl Changes {
             self.refuse("mqtt js_domain", &old, &new);
         }
         self.compare_leaves(old.leaves.as_ref(), new.leaves.as_ref());
+        self.compare_gateways(old.gateway.as_ref(), new.gateway.as_ref());
     }
 
     /// Refuses the changes of top-level options that need a restart.
@@ -398,6 +400,18 @@ impl Changes {
         if !has_all(&old.routes, &new.routes) || !has_all(&new.routes, &old.routes) {
             self.lines.push("Reloaded: cluster routes".to_owned());
         }
+    }
+
+    /// Records changes for gateways. Only a restart changes how other clusters know this server.
+    fn compare_gateways(&mut self, old: Option<&GatewayOptions>, new: Option<&GatewayOptions>) {
+        let none = GatewayOptions::default();
+        let (old, new) = (old.unwrap_or(&none), new.unwrap_or(&none));
+        self.refuse("gateway name", &old.name, &new.name);
+        self.refuse("gateway host", &old.host, &new.host);
+        self.refuse("gateway port", &old.port, &new.port);
+        let [was, is] = [old, new].map(|it| set(&it.advertise.as_ref().map(shown)));
+        self.refuse("gateway advertise", &was, &is);
+        self.secret("gateway", old, new);
     }
 
     /// Records changes for leaf nodes. Only a restart opens or closes their port.

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use gnatsd_core::position::Position;
 
 use super::findings::Positions;
-use super::settings::Options;
+use super::settings::{GatewayOptions, Options};
 use accounts::AccountsDraft;
 use cluster::ClusterDraft;
 use jetstream::JetStreamDraft;
@@ -40,6 +40,8 @@ pub(super) struct Draft {
     pub(super) operator: OperatorDraft,
     pub(super) tls_flags: TlsFlags,
     pub(super) cluster: ClusterDraft,
+    /// The block `gateway` with its position.
+    pub(super) gateway: Option<(GatewayOptions, Position)>,
     pub(super) jetstream: JetStreamDraft,
     /// Digest of the file. Empty without a file.
     pub(super) digest: String,

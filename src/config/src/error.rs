@@ -128,6 +128,8 @@ pub enum Reason {
     WebSocket(WebSocketError),
     /// The settings for leaf nodes are invalid. The text says why.
     Leaf(String),
+    /// The block `gateway` has this mistake.
+    Gateway(String),
 }
 
 impl Reason {
@@ -227,7 +229,7 @@ impl fmt::Display for Reason {
             Reason::Driver(text) => write!(f, "driver {text:?} is none of auto, uring, epoll"),
             Reason::Pin(text) => write!(f, "pin {text:?} is none of on, off, auto"),
             Reason::Cores(number) => write!(f, "{number} is not from 1 to {SHARDS_MAX}"),
-            Reason::Account(text) | Reason::Leaf(text) => f.write_str(text),
+            Reason::Account(text) | Reason::Leaf(text) | Reason::Gateway(text) => f.write_str(text),
             Reason::Login(error) => error.fmt(f),
             Reason::Permission(error) => error.fmt(f),
             Reason::Tls(error) => error.fmt(f),

@@ -62,10 +62,10 @@ pub use load::{ConfigSource, Outcome, load, program_name};
 pub use ports::{PortSettings, PortTls};
 pub use prepare::Prepared;
 pub use settings::{
-    Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterOptions, HOST_DEFAULT,
-    HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, JwtSource, LeafOptions,
-    MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress, ProxyOptions,
-    RemoteOptions, ResolverOptions, TlsOptions, UnservedStreams, UserEntry, VERSION,
+    Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterEntry, ClusterOptions,
+    GatewayOptions, HOST_DEFAULT, HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, JwtSource,
+    LeafOptions, MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress,
+    ProxyOptions, RemoteOptions, ResolverOptions, TlsOptions, UnservedStreams, UserEntry, VERSION,
     WebSocketOptions,
 };
 pub use url::Url;

@@ -14,7 +14,7 @@ use super::error::{ConfigError, Reason};
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag, Section};
 use super::flags::{self, usage};
-use super::options::{accounts, callout, limits, logins};
+use super::options::{accounts, callout, gateway, limits, logins};
 use super::prepare::Prepared;
 use super::settings::{JetStreamOptions, Options, VERSION};
 use super::{file, help_tls};
@@ -322,6 +322,7 @@ pub(super) fn finish(
     flags::apply(given, &mut draft, &mut findings).map_err(FinishError::Flag)?;
     let has_cluster_block = draft.cluster.position.is_some();
     let cluster = std::mem::take(&mut draft.cluster);
+    let cluster_name = cluster.options.name.clone();
     draft.options.cluster = cluster
         .finish(draft.options.leaves.as_mut(), &mut findings)
         .map_err(FinishError::Flag)?;
@@ -342,6 +343,11 @@ pub(super) fn finish(
     findings.warnings.extend(warning);
     // Flags may have disabled the certificates that identify users without a password.
     let mut errors = logins::check_passwords(&draft);
+    errors.extend(gateway::finish(
+        &mut draft,
+        cluster_name.as_deref(),
+        &mut findings,
+    ));
     errors.extend(logins::check_name(&draft));
     errors.extend(draft.operator_conflicts());
     errors.extend(callout::check_names(&draft, &mut findings));

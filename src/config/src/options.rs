@@ -7,6 +7,7 @@ pub(super) mod accounts;
 pub(super) mod callout;
 pub(super) mod cluster;
 pub(super) mod commands;
+pub(super) mod gateway;
 pub(super) mod jetstream;
 pub(super) mod leaves;
 pub(super) mod limits;

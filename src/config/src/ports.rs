@@ -41,7 +41,8 @@ pub struct PortTls {
     pub options: TlsOptions,
     /// Creates the sessions of accepted connections.
     pub server: TlsServer,
-    /// Creates the sessions of connections to other servers. Only the port for routes has it.
+    /// Creates the sessions of connections to other servers. Only the ports for routes and
+    /// gateways have it.
     pub routes: Option<RouteTls>,
     /// Whether clients may also connect without TLS.
     pub is_optional: bool,
@@ -160,7 +161,9 @@ impl PortTls {
             | PortKind::WebSocket
             | PortKind::Mqtt
             | PortKind::Leaf => TlsServer::new(&tls).map(|server| (server, None)),
-            PortKind::Route => RouteTls::new(&tls).map(|it| (it.server.clone(), Some(it))),
+            PortKind::Route | PortKind::Gateway => {
+                RouteTls::new(&tls).map(|it| (it.server.clone(), Some(it)))
+            }
         };
         let (server, routes) = loaded.map_err(|error| tls.located(&error))?;
         // A client that gets no INFO before the handshake cannot choose, so TLS is required then.
@@ -233,6 +236,15 @@ fn tls_and_logins(
                 route_authenticator(cluster),
             )
         }
+        PortKind::Gateway => {
+            let block = options.gateway.as_ref()?;
+            let urls = block.clusters.iter().flat_map(|it| &it.remote.urls);
+            let hosts = urls.map(|url| &url.address.host);
+            (
+                block.tls.as_ref().map(before_info),
+                server_authenticator(&block.login, block.tls.as_ref(), hosts),
+            )
+        }
     })
 }
 
@@ -241,7 +253,11 @@ fn accepts_proxy_header(kind: PortKind, options: &Options) -> bool {
     match kind {
         PortKind::Client => options.proxy_protocol,
         PortKind::WebSocket => of_websocket.unwrap_or(options.proxy_protocol),
-        PortKind::Monitor | PortKind::Mqtt | PortKind::Route | PortKind::Leaf => false,
+        PortKind::Monitor
+        | PortKind::Mqtt
+        | PortKind::Route
+        | PortKind::Leaf
+        | PortKind::Gateway => false,
     }
 }
 
@@ -331,15 +347,24 @@ fn route_authenticator(cluster: &ClusterOptions) -> Result<Authenticator, String
         timeout: cluster.timeout,
         ..Authorization::default()
     };
-    let Some(tls) = cluster.tls.as_ref().filter(|tls| tls.uses_peer_names()) else {
-        return Authenticator::new(&authorization, false);
+    let hosts = cluster.routes.iter().map(|url| &url.host);
+    server_authenticator(&authorization, cluster.tls.as_ref(), hosts)
+}
+
+/// Builds the authenticator for routes or gateways. `hosts` are those of the configured URLs.
+fn server_authenticator<'a>(
+    login: &Authorization,
+    tls: Option<&TlsOptions>,
+    hosts: impl Iterator<Item = &'a String>,
+) -> Result<Authenticator, String> {
+    let Some(tls) = tls.filter(|tls| tls.uses_peer_names()) else {
+        return Authenticator::new(login, false);
     };
-    let known = cluster.routes.iter().filter(|_| tls.checks_known_urls);
     let names = RouteNames {
         maps_user: tls.verify_and_map,
-        hosts: known.map(|url| url.host.clone()).collect(),
+        hosts: hosts.filter(|_| tls.checks_known_urls).cloned().collect(),
     };
-    Ok(Authenticator::for_routes(&authorization, names))
+    Ok(Authenticator::for_routes(login, names))
 }
 
 /// Returns the warnings about the TLS settings of a port.
@@ -377,6 +402,7 @@ fn tls_warnings<'a>(kind: PortKind, port: &'a PortTls, options: &Options) -> Vec
             let own = options.leaves.as_ref().map(|block| block.logins(logins));
             client_checks(tls, own.as_ref().unwrap_or(logins))
         }
+        PortKind::Gateway => gateway_checks(tls, options),
         PortKind::Route => vec![
             (
                 tls.insecure,
@@ -403,6 +429,24 @@ fn tls_warnings<'a>(kind: PortKind, port: &'a PortTls, options: &Options) -> Vec
         .map(String::as_str)
         .chain(found)
         .collect()
+}
+
+/// Returns the warnings that the port for gateways can have, each with whether it applies.
+fn gateway_checks(tls: &TlsOptions, options: &Options) -> Vec<(bool, &'static str)> {
+    vec![
+        (
+            tls.insecure,
+            "insecure: the clusters that this server dials are not verified. DO NOT USE IN PRODUCTION!",
+        ),
+        (
+            tls.ca_file.is_none(),
+            "Gateways are verified with the authorities of the system, because there is no 'ca_file'",
+        ),
+        (
+            tls.checks_known_urls && options.gateway.iter().all(|it| it.clusters.is_empty()),
+            "'verify_cert_and_check_known_urls' accepts no certificate, because there are no 'gateways'",
+        ),
+    ]
 }
 
 /// Returns the warnings that all ports for clients can have, each with whether it applies.

@@ -111,9 +111,8 @@ impl Prepared {
 }
 
 fn compile_accounts(options: &Options, previous: &Accounts) -> Result<Arc<Accounts>, Vec<String>> {
-    let cluster = options.cluster.as_ref();
     let spec = AccountsSpec {
-        cluster: cluster.map(|cluster| cluster.name.clone().unwrap_or_default()),
+        cluster: options.cluster_name().map(str::to_owned),
         stores_streams: options.jetstream.is_some(),
         ..(*options.accounts).clone()
     };
@@ -171,6 +170,13 @@ fn check_remotes(options: &Options, errors: &mut Vec<String>, warnings: &mut Vec
     }
     let of_remotes = options.remotes().iter().map(|it| &it.tls);
     for tls in of_remotes
+        .chain(
+            options
+                .gateway
+                .iter()
+                .flat_map(|it| &it.clusters)
+                .map(|it| &it.tls),
+        )
         .chain(options.resolver.iter().map(|it| &it.tls))
         .flatten()
     {
@@ -209,16 +215,25 @@ pub(super) fn conflicts(options: &Options) -> Vec<String> {
             "Can't start monitoring: can't specify both HTTP ({http}) and HTTPs ({https}) ports"
         )),
     }
-    if let Some(cluster) = &options.cluster
-        && let Some(tls) = &cluster.tls
-        && tls.verify_and_map
-        && !tls.checks_known_urls
-        && cluster.user.is_empty()
-    {
-        errors.push(tls.located(
-            "verify_and_map needs the user that certificates must name, in the authorization block of the \
-             cluster",
-        ));
+    let of_routes = options
+        .cluster
+        .iter()
+        .map(|it| (&it.tls, &it.user, "cluster"));
+    let of_gateways = options
+        .gateway
+        .iter()
+        .map(|it| (&it.tls, &it.login.user, "gateway"));
+    for (tls, user, block) in of_routes.chain(of_gateways) {
+        if let Some(tls) = tls
+            && tls.verify_and_map
+            && !tls.checks_known_urls
+            && user.is_empty()
+        {
+            errors.push(tls.located(&format!(
+                "verify_and_map needs the user that certificates must name, in the authorization \
+                 block of the {block}"
+            )));
+        }
     }
     errors
 }

@@ -14,8 +14,8 @@ use super::changes::changes;
 use super::flag::Flag;
 use super::flags;
 use super::options::{
-    accounts, callout, cluster, commands, jetstream, leaves, limits, listen, logging, logins,
-    monitor, mqtt, operator, permissions, runtime, services, tls, websocket,
+    accounts, callout, cluster, commands, gateway, jetstream, leaves, limits, listen, logging,
+    logins, monitor, mqtt, operator, permissions, runtime, services, tls, websocket,
 };
 use super::settings::Options;
 use super::test_support::{Expected, Test, errors, read_options, resolve, resolve_line, warnings};
@@ -122,6 +122,9 @@ fn tables() -> Vec<Table> {
             "leafnodes.remotes.proxy",
             leaves::proxy::PROXY,
         ),
+        table("Gateways", "", gateway::OPTIONS),
+        table("Gateways", "gateway", gateway::BLOCK),
+        table("Gateways", "gateway.gateways", gateway::ENTRY),
         table("Other services", "", services::OPTIONS),
         table("Commands", "", commands::OPTIONS),
     ];
@@ -311,11 +314,10 @@ fn reloadable_options() -> String {
     // The tests generate these blocks as a whole.
     let whole = ["websocket", "mqtt", "accounts", "mappings", "jetstream"];
     let is_whole = |table: &Table| whole.iter().any(|block| table.path.starts_with(block));
-    // Their servers have no operator and no leaves. The tests of these reload their options.
-    for table in tables
-        .iter()
-        .filter(|table| !is_whole(table) && ![OPERATOR_MODE, "Leaf nodes"].contains(&table.title))
-    {
+    // Their servers have no operator, leaves or gateways. The tests of these reload their options.
+    for table in tables.iter().filter(|table| {
+        !is_whole(table) && ![OPERATOR_MODE, "Leaf nodes", "Gateways"].contains(&table.title)
+    }) {
         let rows = table.rows.iter().filter(|row| !row.keys.is_empty());
         // A reload cannot switch JetStream on or off, but it applies the content of its block.
         let is_live = |row: &Row| row.change != Change::Restart || row.keys == ["jetstream"];
@@ -495,6 +497,7 @@ fn a_reload_is_refused_only_for_options_that_need_a_restart() {
         let default = match table.path {
             "leafnodes" => read_options("leaf { port: 1 }"),
             "leafnodes.remotes" => read_options("leaf { remotes: [] }"),
+            path if path.starts_with("gateway") => read_options("gateway { name: A, port: 1 }"),
             "cluster" => read_options("cluster { port: 1 }"),
             path if path.starts_with("jetstream") => read_options("jetstream {}"),
             _ => Options::default(),

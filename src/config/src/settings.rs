@@ -5,6 +5,7 @@
 mod address;
 mod advertise;
 mod cluster;
+mod gateway;
 mod jetstream;
 mod leaves;
 pub(super) mod monitoring;
@@ -28,6 +29,7 @@ use gnatsd_shards::DriverChoice;
 pub use address::PortAddress;
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
+pub use gateway::{ClusterEntry, GatewayOptions};
 pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
 pub use leaves::{LeafOptions, ProxyOptions, RemoteOptions};
 pub use monitoring::MonitoringOptions;
@@ -183,6 +185,8 @@ with_defaults! {
         pub mqtt: Option<MqttOptions>,
         /// Cluster settings, or `None` for a standalone server.
         pub cluster: Option<ClusterOptions>,
+        /// Options for the connections to other clusters, or `None` if there are none.
+        pub gateway: Option<GatewayOptions>,
         /// Options for leaf nodes, or `None` if there is neither a port nor a list of remotes.
         pub leaves: Option<LeafOptions>,
         /// Options of the streams, or `None` if this server stores none.
@@ -264,6 +268,15 @@ impl Options {
                 let block = self.leaves.as_ref().filter(|it| it.port != 0)?;
                 (&*block.host, block.port, block.advertise.as_ref())
             }
+            PortKind::Gateway => {
+                let block = self.gateway.as_ref()?;
+                let host = Some(&*block.host).filter(|host| !host.is_empty());
+                (
+                    host.unwrap_or(HOST_DEFAULT),
+                    block.port,
+                    block.advertise.as_ref(),
+                )
+            }
             PortKind::Route => {
                 let block = self.cluster.as_ref()?;
                 let host = Some(&*block.host).filter(|host| !host.is_empty());
@@ -281,9 +294,18 @@ impl Options {
         })
     }
 
-    /// Returns whether the server can have routes or leaf connections.
+    /// Returns whether the server can have routes, leaf connections or gateways.
     pub fn connects_servers(&self) -> bool {
-        self.cluster.is_some() || self.leaves.is_some()
+        self.cluster.is_some() || self.leaves.is_some() || self.gateway.is_some()
+    }
+
+    /// Returns the configured name of the cluster, which may be empty, or `None` outside of one.
+    pub fn cluster_name(&self) -> Option<&str> {
+        let of_routes = self
+            .cluster
+            .as_ref()
+            .map(|it| it.name.as_deref().unwrap_or_default());
+        self.gateway.as_ref().map(|it| &*it.name).or(of_routes)
     }
 
     /// Returns the remotes that are not disabled.

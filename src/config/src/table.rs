@@ -6,8 +6,8 @@ use super::draft::Draft;
 use super::findings::Findings;
 use super::flag::{Flag, GivenFlag};
 use super::options::{
-    accounts, cluster, commands, jetstream, leaves, limits, listen, logging, logins, monitor, mqtt,
-    operator, runtime, services, tls, websocket,
+    accounts, cluster, commands, gateway, jetstream, leaves, limits, listen, logging, logins,
+    monitor, mqtt, operator, runtime, services, tls, websocket,
 };
 
 /// Top-level configuration options, grouped by topic.
@@ -23,6 +23,7 @@ pub(super) const TOP_LEVEL: &[&[Opt<Draft>]] = &[
     limits::OPTIONS,
     runtime::OPTIONS,
     cluster::OPTIONS,
+    gateway::OPTIONS,
     websocket::OPTIONS,
     mqtt::OPTIONS,
     leaves::OPTIONS,

@@ -107,6 +107,23 @@ pub(super) fn parse_hub(text: &str) -> Result<ServerUrl, &'static str> {
     })
 }
 
+/// Parses the URL of another cluster, whose scheme means nothing. The error contains no part of it.
+pub(super) fn parse_gateway(text: &str) -> Result<ServerUrl, String> {
+    let Url { user, host, port } = Url::parse(text).map_err(|why| why.to_string())?;
+    if user
+        .as_ref()
+        .is_some_and(|(_, password)| password.is_none())
+    {
+        return Err("the user has no password".to_owned());
+    }
+    Ok(ServerUrl {
+        address: Address { host, port },
+        requires_tls: false,
+        websocket_path: None,
+        credentials: user.map(|(name, password)| (Secret::new(name), password)),
+    })
+}
+
 /// Parses the URL of the resolver. The error contains no part of it.
 pub(super) fn parse_http(text: &str) -> Result<HttpUrl, &'static str> {
     let (scheme, rest) = text.split_once("://").ok_or("missing scheme")?;

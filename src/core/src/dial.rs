@@ -110,6 +110,16 @@ impl<R: Destination> Target<R> {
         self.last_error.as_deref()
     }
 
+    /// Returns the number of failed attempts since the last connection.
+    pub(crate) fn failures(&self) -> u32 {
+        self.failures
+    }
+
+    /// Returns the number of configured and discovered addresses.
+    pub(crate) fn address_count(&self) -> u32 {
+        self.urls.len() as u32
+    }
+
     /// Returns whether there is an address to dial, and no attempt or connection.
     fn is_waiting(&self) -> bool {
         self.attempt.is_none() && !self.urls.is_empty()
@@ -297,6 +307,14 @@ impl<R: Destination> Dialler<R> {
         }
         // Those who have lost a server spread over the other members.
         shuffle(&mut urls[remote.urls().len()..], &mut self.rng);
+        self.update_deadline();
+    }
+
+    /// Lets the next attempt of a remote begin at `due`, unless it is planned earlier.
+    pub(crate) fn hasten(&mut self, remote: &Arc<R>, due: Time) {
+        for target in self.targets.iter_mut().filter(|it| it.remote == *remote) {
+            target.due = target.due.min(due);
+        }
         self.update_deadline();
     }
 

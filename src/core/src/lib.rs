@@ -6,9 +6,9 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   link_table, placement > engine > leaf > dial > route > client > mqtt > interest, link >
-//!   proto > accounts > auth > permissions, position > allocation, close_reason, duration, meter,
-//!   port, quote, rng, s2, shard_set, stream_limits, subject, time > bytes
+//!   link_table, placement > engine > gateway, leaf > dial > route > client > mqtt >
+//!   interest, link > proto > accounts > auth > permissions, position > allocation, close_reason,
+//!   duration, meter, port, quote, rng, s2, shard_set, stream_limits, subject, time > bytes
 //! ```
 #![forbid(unsafe_code)]
 
@@ -21,6 +21,7 @@ pub mod close_reason;
 pub mod dial;
 pub mod duration;
 pub mod engine;
+pub mod gateway;
 pub mod interest;
 pub mod leaf;
 pub mod link;

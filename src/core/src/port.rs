@@ -20,17 +20,20 @@ pub enum PortKind {
     Route,
     /// Port for leaf nodes. A leaf on the WebSocket port gets this kind after its HTTP request.
     Leaf,
+    /// Port for the servers of other clusters.
+    Gateway,
 }
 
 impl PortKind {
     /// All kinds in the order of their definition, in which the server also opens their ports.
-    pub const ALL: [PortKind; 6] = [
+    pub const ALL: [PortKind; 7] = [
         Self::Monitor,
         Self::Client,
         Self::WebSocket,
         Self::Mqtt,
         Self::Route,
         Self::Leaf,
+        Self::Gateway,
     ];
 
     /// Returns whether applications connect to the port. Lame duck mode closes such a port, and
@@ -39,7 +42,7 @@ impl PortKind {
     pub fn has_clients(self) -> bool {
         match self {
             PortKind::Client | PortKind::WebSocket | PortKind::Mqtt => true,
-            PortKind::Monitor | PortKind::Route | PortKind::Leaf => false,
+            PortKind::Monitor | PortKind::Route | PortKind::Leaf | PortKind::Gateway => false,
         }
     }
 
@@ -47,7 +50,9 @@ impl PortKind {
     pub fn scheme(self, requires_tls: bool) -> &'static str {
         let (clear, encrypted) = match self {
             PortKind::Monitor => ("http", "https"),
-            PortKind::Client | PortKind::Route | PortKind::Leaf => ("nats", "tls"),
+            PortKind::Client | PortKind::Route | PortKind::Leaf | PortKind::Gateway => {
+                ("nats", "tls")
+            }
             PortKind::WebSocket => ("ws", "wss"),
             PortKind::Mqtt => ("mqtt", "tls"),
         };
@@ -62,6 +67,7 @@ impl PortKind {
             PortKind::Mqtt => "mid",
             PortKind::Route => "rid",
             PortKind::Leaf => "lid",
+            PortKind::Gateway => "gid",
         }
     }
 
@@ -71,6 +77,7 @@ impl PortKind {
             PortKind::Monitor | PortKind::Client | PortKind::WebSocket | PortKind::Mqtt => "Client",
             PortKind::Route => "Router",
             PortKind::Leaf => "Leafnode",
+            PortKind::Gateway => "Gateway",
         }
     }
 
@@ -80,7 +87,7 @@ impl PortKind {
             PortKind::Client => "nats",
             PortKind::WebSocket => "websocket",
             PortKind::Mqtt => "mqtt",
-            PortKind::Monitor | PortKind::Route | PortKind::Leaf => "",
+            PortKind::Monitor | PortKind::Route | PortKind::Leaf | PortKind::Gateway => "",
         }
     }
 }

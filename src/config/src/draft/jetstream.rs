@@ -41,7 +41,8 @@ impl JetStreamDraft {
         let origin = &self.origin;
         if !self.is_enabled {
             let mut accounts = options.accounts.accounts.iter();
-            if let Some(account) = accounts.find(|a| a.uses_jetstream && options.cluster.is_none())
+            if let Some(account) =
+                accounts.find(|a| a.uses_jetstream && options.cluster_name().is_none())
             {
                 findings.add_ignored(format!(
                     "\"jetstream\" of the account {:?} has no effect, because the server has no JetStream",

@@ -97,16 +97,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
     Opt {
-        keys: &["gateway"],
-        effect: Effect::Missing("there are no connections to other clusters"),
-        #[cfg(test)]
-        tests: &[warns(
-            "gateway { name: A }",
-            "\"gateway\" is not supported: ",
-        )],
-        ..Opt::NEW
-    },
-    Opt {
         keys: &["ocsp"],
         effect: Effect::Missing(OCSP),
         #[cfg(test)]

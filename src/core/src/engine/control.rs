@@ -47,6 +47,11 @@ impl Engine {
             leaves.accept(&mut self.parts, key, &accepted);
             return edge.arm_read(key);
         }
+        if connections[key].peer.is_gateway() {
+            let gateways = self.gateways.as_mut().expect("the owner of gateways");
+            gateways.open(&mut self.parts, key, &accepted);
+            return edge.arm_read(key);
+        }
         cx.log
             .set_forwarded_for(accepted.cid, accepted.forwarded_for);
         if !accepted.is_logged {
@@ -388,6 +393,9 @@ impl Engine {
         self.parts.cx.now = now;
         if let Some(routes) = &mut self.routes {
             routes.start(&self.parts.cx);
+            if let Some(gateways) = &mut self.gateways {
+                gateways.start(&self.parts, routes);
+            }
         }
         if let Some(leaves) = &mut self.leaves {
             leaves.start();
@@ -473,6 +481,14 @@ impl Engine {
         leaves.open_to_hub(&mut self.parts, key, &opened, greeting);
         edge.arm_read(key);
         self.finish_ends(edge);
+    }
+
+    /// Reports that [`Edge::dial_gateway`] has failed because of `error`.
+    pub fn handle_failed_gateway_dial(&mut self, id: DialId, error: &str, now: Time) {
+        self.parts.cx.now = now;
+        if let Some(gateways) = &mut self.gateways {
+            gateways.end_attempt(&mut self.parts.cx, id, error);
+        }
     }
 
     /// Reports that [`Edge::dial_hub`] has failed because of `error`.

@@ -22,6 +22,7 @@
 //! | `servers` | what all connections to other servers have in common |
 //! | `routes` | other members of the cluster |
 //! | `leaves` | leaf nodes and hubs |
+//! | `gateways` | other clusters |
 //! | `report` | state for monitoring and for the simulator |
 //! | `reload` | switch to new options |
 //! | `input` | reads from sockets and lanes |
@@ -36,6 +37,7 @@ mod context;
 mod control;
 mod deliver;
 mod flow_sample;
+mod gateways;
 mod halt;
 mod imports;
 mod input;
@@ -78,6 +80,7 @@ use crate::time::Time;
 use connections::{Connections, Memory};
 use context::Context;
 use deliver::Deliveries;
+use gateways::Gateways;
 use halt::Halt;
 use imports::Imports;
 use leaves::Leaves;
@@ -98,6 +101,9 @@ pub struct Engine {
     /// Leaf connections. `None` unless the shard has `routes` and the server has had a block
     /// `leafnodes`.
     leaves: Option<Box<Leaves>>,
+    /// Connections to other clusters. `None` unless the shard has `routes` and the server has a
+    /// block `gateway`.
+    gateways: Option<Box<Gateways>>,
     /// Seed for `leaves`, which a reload can add.
     seed: u64,
     /// Buffer in which the message of a device becomes a PUB.
@@ -148,6 +154,8 @@ impl Engine {
             routes: has_servers.then(|| Box::new(Routes::new(&mut parts, seed))),
             leaves: (has_servers && setup.config.leaves.is_some())
                 .then(|| Leaves::new(&mut parts, seed)),
+            gateways: (setup.config.gateway.as_ref().filter(|_| has_servers))
+                .map(|config| Gateways::new(&mut parts, config, seed)),
             seed,
             parts,
             deliveries: Deliveries::new(shard, shards + u16::from(has_spare), seed),

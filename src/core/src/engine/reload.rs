@@ -33,6 +33,9 @@ impl Engine {
         if let Some(leaves) = &mut self.leaves {
             leaves.reconfigure(&mut self.parts, &config);
         }
+        if let Some(gateways) = &mut self.gateways {
+            gateways.reconfigure(&mut self.parts, &config);
+        }
         self.imports.follow_accounts(&config.accounts);
         let cx = &mut self.parts.cx;
         (cx.log.config, cx.log.is_busy) = (Arc::clone(&config), true);
@@ -75,7 +78,9 @@ impl Engine {
     /// Returns whether the options are in effect for all connections, and for the interest that
     /// other servers have announced in new accounts.
     pub fn is_configured(&self) -> bool {
-        !self.is_reconfiguring() && self.routes.as_ref().is_none_or(|it| !it.is_recalling())
+        !self.is_reconfiguring()
+            && self.routes.as_ref().is_none_or(|it| !it.is_recalling())
+            && self.gateways.as_ref().is_none_or(|it| !it.is_recalling())
     }
 
     /// Switches to the options that [`Edge::take_config`] returns, if any.

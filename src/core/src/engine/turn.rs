@@ -55,6 +55,9 @@ impl Engine {
             if let Some(leaves) = &mut self.leaves {
                 leaves.serve(&mut self.parts, edge, routes);
             }
+            if let Some(gateways) = &mut self.gateways {
+                gateways.serve(&mut self.parts, edge, routes);
+            }
         }
         let mut has_changed = false;
         if is_interrupted {
@@ -218,19 +221,21 @@ impl Engine {
         self.finish_ends(edge);
     }
 
-    /// Returns when the routes or the leaf connections need a turn, or `None` if they do now.
+    /// Returns when the connections to other servers need a turn, or `None` if they do now.
     ///
     /// # Cost
     /// Linear in the number of remotes, and of connections that lack older interest.
     #[inline(never)]
     fn next_for_servers(&mut self) -> Option<Time> {
         let routes = self.routes.as_ref();
-        let leaves = self.leaves.as_ref();
+        let (leaves, gateways) = (self.leaves.as_ref(), self.gateways.as_ref());
         let has_work = routes.is_some_and(|it| it.has_work())
-            || leaves.is_some_and(|it| it.has_work(&mut self.parts));
+            || leaves.is_some_and(|it| it.has_work(&mut self.parts))
+            || gateways.is_some_and(|it| it.has_work(&mut self.parts));
         let times = [
             routes.and_then(|it| it.next_deadline()),
             leaves.and_then(|it| it.next_deadline()),
+            gateways.and_then(|it| it.next_deadline()),
         ];
         (!has_work).then(|| times.into_iter().flatten().fold(Time::NEVER, Time::min))
     }

@@ -11,6 +11,7 @@ use super::schedule::policy::READ_BYTES;
 use super::schedule::prices::STEP_WORK;
 use super::schedule::{Class, Job, Mode, Share, Step};
 use super::{Edge, Engine, Level, TurnPart};
+use crate::interest::ConnKey;
 
 impl Engine {
     /// Delivers the messages that are on their way: it runs the jobs of `mode`, and then takes the
@@ -108,29 +109,13 @@ impl Engine {
         let start = self.parts.cx.quota.spent();
         self.parts.cx.quota.begin(Share::Timers);
         while self.parts.connections.next_timer() <= self.parts.cx.now {
-            let Engine {
-                parts,
-                routes,
-                leaves,
-                ..
-            } = self;
+            let parts = &mut self.parts;
             parts.cx.quota.charge(STEP_WORK);
             match parts.connections.pop_timer(&mut parts.cx) {
                 Some(Due::Lingering(key)) => {
                     parts.connections.check_lingering(&mut parts.cx, edge, key)
                 }
-                Some(Due::Deadline(key)) => {
-                    match (parts.connections[key].peer.protocol(), routes, leaves) {
-                        (Protocol::Route, Some(routes), _) => {
-                            routes.check_deadline(parts, edge, key)
-                        }
-                        (Protocol::Leaf, _, Some(leaves)) => leaves.check_deadline(parts, key),
-                        (Protocol::Mqtt, ..) => parts.connections.check_device(&mut parts.cx, key),
-                        _ => {}
-                    }
-                    check_holds(parts, edge, key);
-                    check_write_deadline(parts, edge, key);
-                }
+                Some(Due::Deadline(key)) => self.check_deadline(edge, key),
                 // A device gets no PINGs. Its keep-alive shows whether it lives.
                 Some(Due::Ping(key)) if parts.connections[key].is_device() => {}
                 Some(Due::Ping(key)) => {
@@ -142,7 +127,7 @@ impl Engine {
                             Some(parts.connections[key].last_activity)
                         }
                         _ if parts.connections.wires().get(key).is_some() => None,
-                        Protocol::Route | Protocol::Leaf => Some(parts.cx.now),
+                        Protocol::Route | Protocol::Leaf | Protocol::Gateway => Some(parts.cx.now),
                     };
                     parts
                         .connections
@@ -156,6 +141,26 @@ impl Engine {
             }
         }
         self.parts.cx.quota.attribute(TurnPart::Maintenance, start);
+    }
+
+    /// Handles the timer of an open connection.
+    fn check_deadline(&mut self, edge: &mut impl Edge, key: ConnKey) {
+        let parts = &mut self.parts;
+        let protocol = parts.connections[key].peer.protocol();
+        match (
+            protocol,
+            &mut self.routes,
+            &mut self.leaves,
+            &mut self.gateways,
+        ) {
+            (Protocol::Route, Some(routes), ..) => routes.check_deadline(parts, edge, key),
+            (Protocol::Leaf, _, Some(leaves), _) => leaves.check_deadline(parts, key),
+            (Protocol::Gateway, .., Some(gateways)) => gateways.check_deadline(parts, key),
+            (Protocol::Mqtt, ..) => parts.connections.check_device(&mut parts.cx, key),
+            _ => {}
+        }
+        check_holds(parts, edge, key);
+        check_write_deadline(parts, edge, key);
     }
 
     /// Finishes the ends of connections that the last step has caused. Besides the removal of the
@@ -176,6 +181,7 @@ impl Engine {
             imports,
             routes,
             leaves,
+            gateways,
             closed,
             ledger,
             events,
@@ -225,9 +231,10 @@ impl Engine {
                 .start_removal(&mut parts.cx, &mut parts.interest, key);
             edge.ended(key, reason);
             let protocol = parts.connections[key].peer.protocol();
-            match (protocol, &mut *routes, &mut *leaves) {
-                (Protocol::Route, Some(routes), _) => routes.forget(parts, key, reason),
-                (Protocol::Leaf, _, Some(leaves)) => leaves.forget(parts, key, reason),
+            match (protocol, &mut *routes, &mut *leaves, &mut *gateways) {
+                (Protocol::Route, Some(routes), ..) => routes.forget(parts, key, reason),
+                (Protocol::Leaf, _, Some(leaves), _) => leaves.forget(parts, key, reason),
+                (Protocol::Gateway, .., Some(gateways)) => gateways.forget(parts, key, reason),
                 _ => {
                     let text = format_args!("Client connection closed");
                     let peer = &parts.connections[key].peer;

@@ -1,10 +1,11 @@
-//! Interest that the leaf connections of each account learn.
+//! Interest that the leaf connections of each account learn, and the other clusters.
 //!
 //! A connection must not get its own interest back, nor that of its cluster. The table therefore
 //! counts each subject once in all, and once for each origin. What a connection knows follows from
 //! these counts, so it has no table of its own.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use super::AccountId;
@@ -22,6 +23,10 @@ pub(crate) struct Holder {
     pub(super) is_distant: bool,
     /// Whether the holder learns no distant interest.
     pub(super) is_isolated: bool,
+    /// Whether leaves learn the interest. Some is meant only for other clusters.
+    pub(super) is_for_leaves: bool,
+    /// Whether the messages of other clusters reach the holder.
+    pub(super) is_for_gateways: bool,
 }
 
 impl Holder {
@@ -31,6 +36,24 @@ impl Holder {
         is_below: true,
         is_distant: false,
         is_isolated: false,
+        is_for_leaves: true,
+        is_for_gateways: true,
+    };
+    /// The mappings and imports of this server. Each other cluster applies its own.
+    pub(crate) const IMPORTS: Holder = Holder {
+        is_for_gateways: false,
+        ..Holder::SERVER
+    };
+    /// The replies that this server awaits from other clusters.
+    pub(crate) const REPLIES: Holder = Holder {
+        is_below: false,
+        is_for_leaves: false,
+        ..Holder::SERVER
+    };
+    /// Another cluster.
+    pub(super) const GATEWAY: Holder = Holder {
+        is_below: false,
+        ..Holder::IMPORTS
     };
 
     /// Returns the holder for a leaf connection that may be isolated.
@@ -53,6 +76,8 @@ struct Tally {
     near: Counts,
     /// Parts of `total`, sorted by their origins.
     by_origin: Vec<(u64, Counts)>,
+    /// Number of the subscriptions that other clusters learn.
+    for_gateways: i32,
 }
 
 impl Tally {
@@ -61,9 +86,10 @@ impl Tally {
     fn add(&mut self, holder: Holder, delta: i32) {
         let add = |counts: &mut Counts| {
             counts[0] += if holder.is_below { delta } else { 0 };
-            counts[1] += delta;
+            counts[1] += if holder.is_for_leaves { delta } else { 0 };
         };
         add(&mut self.total);
+        self.for_gateways += if holder.is_for_gateways { delta } else { 0 };
         if !holder.is_distant {
             add(&mut self.near);
         }
@@ -144,18 +170,27 @@ impl<'a> Offer<'a> {
         let old = new - self.change.count_for(learner);
         (old.min(max) != new.min(max)).then_some(new.min(max).cast_unsigned())
     }
+
+    /// Returns whether the cluster has the interest, or `None` if that stays the same.
+    pub(crate) fn new_state_for_gateways(&self) -> Option<bool> {
+        let new = self.tally.map_or(0, |tally| tally.for_gateways);
+        let old = new - self.change.for_gateways;
+        ((old > 0) != (new > 0)).then_some(new > 0)
+    }
 }
 
 /// Changes of the interest in one account.
 #[derive(Debug, Default)]
 pub(crate) struct Changes(BTreeMap<OfferKey, Tally>);
 
-/// Interest that leaf connections learn, for all accounts.
+/// Interest that leaf connections and other clusters learn, for all accounts.
 #[derive(Debug, Default)]
 pub(crate) struct Offers {
     accounts: BTreeMap<AccountId, AccountOffers>,
     /// Changes in the accounts that have leaf connections.
     changes: BTreeMap<AccountId, Changes>,
+    /// Changes in all accounts. `None` without gateways.
+    gateway_changes: Option<BTreeMap<AccountId, Changes>>,
 }
 
 impl Offers {
@@ -181,10 +216,22 @@ impl Offers {
             });
             change.add(holder, delta);
         }
-        match account.subjects.get_mut(&key) {
-            Some(tally) if tally.total[1] + delta == 0 => drop(account.subjects.remove(&key)),
-            Some(tally) => tally.add(holder, delta),
-            None => account.subjects.entry(key).or_default().add(holder, delta),
+        if let Some(all) = self
+            .gateway_changes
+            .as_mut()
+            .filter(|_| holder.is_for_gateways)
+        {
+            let Changes(changes) = all.entry(id).or_default();
+            changes.entry(key.clone()).or_default().for_gateways += delta;
+            work += RECEIVER_WORK + key.len();
+        }
+        let mut entry = match account.subjects.entry(key) {
+            Entry::Occupied(entry) => entry,
+            Entry::Vacant(entry) => entry.insert_entry(Tally::default()),
+        };
+        entry.get_mut().add(holder, delta);
+        if entry.get().total[1] == 0 && entry.get().for_gateways == 0 {
+            entry.remove();
         }
         self.drop_if_unused(id);
         work
@@ -211,6 +258,26 @@ impl Offers {
     /// Takes the changes of one account.
     pub(crate) fn pop_changes(&mut self) -> Option<(AccountId, Changes)> {
         self.changes.pop_first()
+    }
+
+    /// Starts recording the changes that other clusters learn.
+    pub(crate) fn record_for_gateways(&mut self) {
+        self.gateway_changes.get_or_insert_default();
+    }
+
+    #[inline]
+    pub(crate) fn has_gateway_changes(&self) -> bool {
+        self.gateway_changes.iter().any(|it| !it.is_empty())
+    }
+
+    /// Like [`pop_changes`](Self::pop_changes), for other clusters.
+    pub(crate) fn pop_gateway_changes(&mut self) -> Option<(AccountId, Changes)> {
+        self.gateway_changes.as_mut()?.pop_first()
+    }
+
+    /// Returns the first account with interest whose id is not below `id`.
+    pub(crate) fn account_from(&self, id: AccountId) -> Option<AccountId> {
+        self.accounts.range(id..).next().map(|(&id, _)| id)
     }
 
     /// Returns the offers for `changes`, which must be the latest ones of the account `id`.
@@ -253,13 +320,13 @@ mod tests {
         origin: Some(1),
         is_below: true,
         is_distant: true,
-        is_isolated: false,
+        ..Holder::SERVER
     };
     const WEST: Holder = Holder {
         origin: Some(2),
         is_below: true,
         is_distant: true,
-        is_isolated: false,
+        ..Holder::SERVER
     };
     const HUB: Holder = Holder {
         origin: Some(3),
@@ -312,6 +379,29 @@ mod tests {
                 offer.new_weight(EAST.isolated_if(true)).unwrap_or(0),
                 weight
             );
+        }
+    }
+
+    #[test]
+    fn other_clusters_learn_the_first_and_the_last_subscription() {
+        let mut offers = Offers::default();
+        offers.record_for_gateways();
+        for (holder, delta, state) in [
+            (Holder::GATEWAY, 1, None),
+            (Holder::IMPORTS, 1, None),
+            (EAST, 1, Some(true)),
+            (Holder::REPLIES, 1, None),
+            (EAST, -1, None),
+            (Holder::REPLIES, -1, Some(false)),
+        ] {
+            offers.count((ID, b"a", b"q"), holder, delta);
+            let learned = offers.pop_gateway_changes().and_then(|(_, changes)| {
+                offers
+                    .changed(ID, &changes)
+                    .next()?
+                    .new_state_for_gateways()
+            });
+            assert_eq!(learned, state, "{holder:?} {delta}");
         }
     }
 

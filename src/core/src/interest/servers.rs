@@ -4,10 +4,13 @@
 //! chooses their sids. The sid tells whether the subscriber is *behind a leaf connection*, of this
 //! server or of another member. Such a member of a queue group is only chosen if there is no other.
 //!
-//! | interest of | routes | accepted leaves | hubs |
-//! | --- | --- | --- | --- |
-//! | a client, or an accepted leaf | yes | yes | yes |
-//! | a route, or a hub | no | yes | only [loop subjects](is_loop_subject) |
+//! Other clusters count as behind a leaf connection, too.
+//!
+//! | interest of | routes | accepted leaves | hubs | other clusters |
+//! | --- | --- | --- | --- | --- |
+//! | a client, or an accepted leaf | yes | yes | yes | yes |
+//! | a route | no | yes | only [loop subjects](is_loop_subject) | yes |
+//! | a hub, or another cluster | no | yes | only loop subjects | no |
 
 use std::rc::Rc;
 
@@ -21,6 +24,8 @@ use crate::subject::is_loop_subject;
 
 /// Origin under which routes learn the interest of leaves without a cluster name.
 pub(crate) const NAMELESS_ORIGIN: &[u8] = b"_";
+/// Origin of the interest of other clusters. No line can name it.
+pub(crate) const GATEWAY_ORIGIN: &[u8] = b"\n";
 
 /// Returns the sid for the member `number` of another server's interest. The words are an origin,
 /// an account, a subject and a queue group. A leaf connection has neither of the first two.
@@ -40,7 +45,7 @@ pub(crate) fn origin_in(sid: &[u8]) -> &[u8] {
         .unwrap_or_default()
 }
 
-/// State of a shard for servers that may have leaf connections.
+/// State of a shard for servers that may have leaf or gateway connections.
 #[derive(Debug, Default)]
 pub(super) struct LeafInterest {
     offers: Offers,
@@ -52,11 +57,14 @@ pub(super) struct LeafInterest {
 }
 
 impl Interest {
-    /// Starts collecting the interest that leaf connections learn.
+    /// Starts collecting the interest that leaf and gateway connections learn, unless it does.
     ///
     /// # Cost
     /// Linear in the subscriptions of the cluster. Only an operator can cause this, and only once.
-    pub(crate) fn collect_for_leaves(&mut self, has_routes: bool) {
+    pub(crate) fn collect_offers(&mut self, has_routes: bool) {
+        if self.leaves.is_some() {
+            return;
+        }
         let leaves = self.leaves.insert(Box::new(LeafInterest {
             has_routes,
             ..LeafInterest::default()
@@ -96,7 +104,7 @@ impl Interest {
         }
     }
 
-    /// Returns the interest that leaf connections learn, if this shard collects it.
+    /// Returns the interest that leaf and gateway connections learn, if this shard collects it.
     #[inline]
     pub(crate) fn offers(&mut self) -> Option<&mut Offers> {
         self.leaves.as_mut().map(|leaves| &mut leaves.offers)
@@ -118,7 +126,8 @@ impl Interest {
             }),
             is_below: !is_hub,
             is_distant: true,
-            is_isolated: false,
+            is_for_gateways: !is_hub,
+            ..Holder::SERVER
         };
         if let Some(leaves) = &mut self.leaves {
             let at = key.0 as usize;
@@ -172,6 +181,7 @@ impl Interest {
         match origin_in(sub.sid()) {
             _ if !is_distant => {}
             NAMELESS_ORIGIN => {}
+            GATEWAY_ORIGIN => holder = Holder::GATEWAY,
             b"" => {
                 let leaf = leaves.connections[sub.conn().0 as usize].as_ref();
                 let (own, origin) = leaf.expect("a registered leaf connection");

@@ -7,7 +7,6 @@
 mod compression;
 mod lists;
 mod remote;
-mod wrapped;
 
 pub use compression::{Compression, Packing, ROUND_TRIP_DEFAULT};
 pub(crate) use lists::{
@@ -15,4 +14,3 @@ pub(crate) use lists::{
     told_publish_lists,
 };
 pub use remote::{HubDial, HubGreeting, LeafConfig, Remote, RemoteLogin, Version};
-pub(crate) use wrapped::WrappedReplies;

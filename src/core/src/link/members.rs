@@ -111,4 +111,28 @@ pub struct RouteView {
     pub conflicts: Vec<String>,
     /// Whether this server has met a member of its cluster that has been rescued without it.
     pub is_superseded: bool,
+    /// The listed clusters of the gateways, and the discovered ones with a connection.
+    pub clusters: Vec<OtherCluster>,
+}
+
+/// Another cluster, as the gateway to it shows it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OtherCluster {
+    /// Name of the cluster.
+    pub name: String,
+    /// Whether it takes requests to JetStream.
+    pub presence: Presence,
+}
+
+/// Whether another cluster takes requests to JetStream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Presence {
+    /// It has no working connection, or its JetStream may be about to start.
+    Away,
+    /// It is connected, and none of its servers takes them.
+    WithoutStreams,
+    /// It takes them, and the connected server is a gnatsd.
+    WithStreams,
+    /// It takes them, and the connected server is a nats-server.
+    WithGoStreams,
 }

@@ -8,6 +8,7 @@ mod canonical;
 pub mod connect;
 pub mod encode;
 pub mod error;
+pub mod gateway;
 pub mod info;
 pub mod leaf;
 mod line;

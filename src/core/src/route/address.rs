@@ -24,7 +24,7 @@ impl ClientUrls {
             PortKind::Client => &self.tcp,
             PortKind::WebSocket => &self.websocket,
             PortKind::Leaf => &self.leaf,
-            PortKind::Monitor | PortKind::Mqtt | PortKind::Route => &[],
+            PortKind::Monitor | PortKind::Mqtt | PortKind::Route | PortKind::Gateway => &[],
         }
     }
 }

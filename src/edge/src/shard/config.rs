@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gnatsd_config::{LeafOptions, Options, PortSettings, PortTls, Prepared, RemoteOptions};
+use gnatsd_config::{
+    GatewayOptions, LeafOptions, Options, PortSettings, PortTls, Prepared, RemoteOptions,
+};
 use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
 use gnatsd_core::leaf::LeafConfig;
@@ -30,11 +32,13 @@ pub struct ShardConfig {
     pub ports: Ports<PortSettings>,
     /// Options for the connections to hubs.
     pub remotes: Arc<[RemoteOptions]>,
+    /// Options for the connections to other clusters.
+    pub gateway: Option<GatewayOptions>,
 }
 
 impl ShardConfig {
-    /// Builds the shard configuration, except for [`EngineConfig::cluster`] and the commit in
-    /// INFO. `bound` has the addresses that the server listens on.
+    /// Builds the shard configuration, except for [`EngineConfig::cluster`],
+    /// [`EngineConfig::gateway`] and the commit in INFO. `bound` has the addresses of its ports.
     ///
     /// # Panics
     /// Panics if `bound` has no address for the client port.
@@ -61,6 +65,7 @@ impl ShardConfig {
                 other_ports: ports,
                 mqtt: mqtt_config(prepared),
                 cluster: None,
+                gateway: None,
                 error_reports: options.error_reports,
                 leaves: options.leaves.as_ref().map(|block| LeafConfig {
                     remotes: block
@@ -83,6 +88,7 @@ impl ShardConfig {
             }),
             ports: prepared.ports.clone(),
             remotes: options.remotes().into(),
+            gateway: options.gateway.clone(),
         }
     }
 
@@ -173,12 +179,19 @@ fn port_rules(
         }
         PortKind::Route => {
             let block = options.cluster.as_ref()?;
-            let write_deadline = timeouts.write_deadline.max(ROUTE_WRITE_DEADLINE);
-            timeouts = Timeouts {
-                ping_interval: block.ping_interval.unwrap_or(timeouts.ping_interval),
-                ping_max: block.ping_max.unwrap_or(timeouts.ping_max),
-                write_deadline: block.write_deadline.unwrap_or(write_deadline),
-            };
+            timeouts = of_servers(
+                timeouts,
+                [block.ping_interval, block.write_deadline],
+                block.ping_max,
+            );
+        }
+        PortKind::Gateway => {
+            let block = options.gateway.as_ref()?;
+            timeouts = of_servers(
+                timeouts,
+                [block.ping_interval, block.write_deadline],
+                block.ping_max,
+            );
         }
     }
     Some(PortRules {
@@ -186,6 +199,19 @@ fn port_rules(
         auth,
         timeouts,
     })
+}
+
+/// Returns the timeouts for other servers, given those for `clients` and the options of a block.
+fn of_servers(
+    clients: Timeouts,
+    [ping_interval, write_deadline]: [Option<Duration>; 2],
+    ping_max: Option<u32>,
+) -> Timeouts {
+    Timeouts {
+        ping_interval: ping_interval.unwrap_or(clients.ping_interval),
+        ping_max: ping_max.unwrap_or(clients.ping_max),
+        write_deadline: write_deadline.unwrap_or(clients.write_deadline.max(ROUTE_WRITE_DEADLINE)),
+    }
 }
 
 /// Returns the options for the sessions of devices.
@@ -219,7 +245,6 @@ fn adapt_to_leaves(rules: &mut PortRules, block: &LeafOptions) {
 /// Builds the fields of INFO that are the same on all ports.
 fn server_info(options: &Options, server_id: &str) -> ServerInfo {
     let server_name = options.server_name.as_deref().unwrap_or(server_id);
-    let cluster = options.cluster.as_ref();
     ServerInfo {
         server_id: server_id.to_owned(),
         server_name: server_name.to_owned(),
@@ -228,7 +253,7 @@ fn server_info(options: &Options, server_id: &str) -> ServerInfo {
         go: concat!("rust", env!("CARGO_PKG_RUST_VERSION")).to_owned(),
         headers: !options.no_header_support,
         max_payload: options.limits.payload_bytes_max,
-        cluster: cluster.and_then(|c| c.name.clone()).unwrap_or_default(),
+        cluster: options.cluster_name().unwrap_or_default().to_owned(),
         jetstream: options.jetstream.is_some(),
         api_lvl: options
             .jetstream

@@ -53,6 +53,8 @@ pub enum Control {
     Dialled(Dial, Result<Accepted, String>),
     /// Reports the result of an attempt to connect to a hub.
     DialledHub(DialId, Result<Box<(ServerSocket, HubGreeting)>, String>),
+    /// Reports the result of an attempt to connect to another cluster.
+    DialledGateway(DialId, Result<Box<ServerSocket>, String>),
     /// Hands a leaf node from the WebSocket port to the shard for servers.
     OpenLeaf(Box<ServerSocket>),
     /// Requests a snapshot of the routes to other servers.

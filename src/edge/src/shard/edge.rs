@@ -14,6 +14,7 @@ use gnatsd_core::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, Level, LogLine, MovedConnection, Received, Sent,
     Transmit,
 };
+use gnatsd_core::gateway::GatewayDial;
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::leaf::{HubDial, Packing};
 use gnatsd_core::route::{ClientUrls, Dial, Lookup};
@@ -333,6 +334,12 @@ impl<I: Io> Edge for SocketEdge<'_, I> {
     fn dial_hub(&mut self, dial: HubDial) {
         if let Some(routes) = &self.services.routes {
             routes.dial_hub(dial, self.services.config.current());
+        }
+    }
+
+    fn dial_gateway(&mut self, dial: GatewayDial) {
+        if let Some(routes) = &self.services.routes {
+            routes.dial_gateway(dial, self.services.config.current());
         }
     }
 

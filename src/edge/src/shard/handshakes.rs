@@ -200,7 +200,9 @@ impl Handshakes {
         self.ids.insert(token.index(), cid);
         self.pending.insert(cid, pending);
         match connection.kind {
-            kind @ (PortKind::Route | PortKind::Leaf) if connection.dial.is_none() => {
+            kind @ (PortKind::Route | PortKind::Leaf | PortKind::Gateway)
+                if connection.dial.is_none() =>
+            {
                 self.add_surplus(&connection, newcomers::limit(kind))
             }
             _ if connection.is_refused => self.add_surplus(&connection, SURPLUS_MAX),
@@ -288,7 +290,8 @@ impl Handshakes {
                 | PortKind::Client
                 | PortKind::Mqtt
                 | PortKind::Route
-                | PortKind::Leaf,
+                | PortKind::Leaf
+                | PortKind::Gateway,
                 _,
             ) => {
                 name.log_tls_error(&failure.reason);

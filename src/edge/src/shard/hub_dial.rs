@@ -14,6 +14,7 @@ use gnatsd_core::dial::ServerUrl;
 use gnatsd_core::engine::NewConnection;
 use gnatsd_core::engine::snapshot::Encryption;
 use gnatsd_core::leaf::{Compression, HubDial, HubGreeting, Packing};
+use gnatsd_core::port::PortKind;
 use gnatsd_core::proto::leaf::HubInfo;
 
 use super::blocking::BlockingSocket;
@@ -90,7 +91,7 @@ pub(super) fn open(
         round_trip,
     };
     Ok((
-        ServerSocket::new(hub.stream, hub.layers, connection),
+        ServerSocket::new(hub.stream, hub.layers, PortKind::Leaf, connection),
         greeting,
     ))
 }

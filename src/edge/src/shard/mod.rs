@@ -7,6 +7,7 @@ mod config;
 pub mod control;
 mod edge;
 pub mod fetch;
+mod gateway_dial;
 mod handshake;
 mod handshakes;
 mod hub_dial;
@@ -205,7 +206,7 @@ impl ShardService {
     /// Lets the engine serve a connection whose socket is ready for the protocol.
     fn pass_to_engine(&mut self, io: &mut impl Io, key: ConnKey, connection: NewConnection) {
         let overdue = match connection.kind {
-            kind @ (PortKind::Route | PortKind::Leaf) => {
+            kind @ (PortKind::Route | PortKind::Leaf | PortKind::Gateway) => {
                 self.newcomers.add(kind, key, connection.cid)
             }
             _ => None,
@@ -280,9 +281,12 @@ impl ShardService {
                 // The driver may keep its descriptor until it has cancelled its polls.
                 if let Ok(stream) = socket.stream.try_clone() {
                     io.detach(token);
-                    return self
-                        .handshakes
-                        .pass_on(ServerSocket::new(stream, layers, connection));
+                    return self.handshakes.pass_on(ServerSocket::new(
+                        stream,
+                        layers,
+                        PortKind::Leaf,
+                        connection,
+                    ));
                 }
             }
             Ending::Open(layers) => {
@@ -345,6 +349,27 @@ impl ShardService {
         match socket.attach(edge.io, edge.sockets) {
             Ok((key, connection)) => engine.open_to_hub(&mut edge, key, connection, greeting, now),
             Err(error) => engine.handle_failed_hub_dial(id, &error.to_string(), now),
+        }
+    }
+
+    /// Starts serving a connection to another cluster, or reports why there is none.
+    fn open_to_cluster(
+        &mut self,
+        io: &mut impl Io,
+        id: DialId,
+        opened: Result<Box<ServerSocket>, String>,
+    ) {
+        self.poll_config(io);
+        if self.engine.is_stopping() {
+            return;
+        }
+        let (engine, mut edge, now) = self.parts(io);
+        match opened.and_then(|it| {
+            it.attach(edge.io, edge.sockets)
+                .map_err(|it| it.to_string())
+        }) {
+            Ok((key, connection)) => engine.open(&mut edge, key, connection, now),
+            Err(error) => engine.handle_failed_gateway_dial(id, &error, now),
         }
     }
 
@@ -576,6 +601,7 @@ impl Service for ShardService {
             Control::Dialled(dial, Err(error)) => engine.handle_failed_dial(dial.id, &error, now),
             Control::DialledHub(id, Ok(opened)) => self.open_to_hub(io, id, *opened),
             Control::DialledHub(id, Err(error)) => engine.handle_failed_hub_dial(id, &error, now),
+            Control::DialledGateway(id, opened) => self.open_to_cluster(io, id, opened),
             Control::OpenLeaf(leaf) => self.open_leaf(io, *leaf),
             Control::Resolved(id, result) => {
                 engine.handle_lookup(id, result.as_deref().map_err(String::as_str), now);

@@ -8,13 +8,13 @@ use gnatsd_core::interest::ConnKey;
 use gnatsd_core::port::{PortKind, Ports};
 use rustix::process::{Resource, getrlimit};
 
-/// Most accepted routes in each stage before their CONNECT.
+/// Most accepted routes or gateways in each stage before their CONNECT.
 const ROUTES_MAX: u64 = 1024;
 /// Replaces [`ROUTES_MAX`] for leaf nodes, of which thousands may come back at once.
 const LEAVES_MAX: u64 = 8192;
 
 /// Returns how many connections of a port may be in their handshakes. As many may wait for their
-/// CONNECT, so the two ports take at most half of the file descriptors.
+/// CONNECT, so each port takes at most a quarter of the file descriptors.
 pub(super) fn limit(kind: PortKind) -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let max = if kind == PortKind::Leaf {

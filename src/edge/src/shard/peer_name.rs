@@ -53,6 +53,7 @@ impl PeerName {
         let kind = match self.kind {
             PortKind::Route => "route ",
             PortKind::Leaf => "leafnode ",
+            PortKind::Gateway => "gateway ",
             _ => "",
         };
         log::error!("{self} - TLS {kind}handshake error: {text}");

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender};
+use gnatsd_core::gateway::GatewayDial;
 use gnatsd_core::leaf::HubDial;
 use gnatsd_core::route::{Dial, Lookup};
 
 use super::config::ShardConfig;
 use super::control::{ClusterChange, Control, RouteServices};
-use super::hub_dial;
+use super::{gateway_dial, hub_dial};
 use crate::listen;
 
 impl RouteServices {
@@ -56,6 +57,18 @@ impl RouteServices {
             Control::DialledHub(id, opened.map(Box::new))
         };
         self.run_apart(connect, |error| Control::DialledHub(id, Err(error)));
+    }
+
+    /// Connects to another cluster. The shard gets the result as [`Control::DialledGateway`].
+    pub(super) fn dial_gateway(&self, dial: GatewayDial, config: &ShardConfig) {
+        let (id, ids) = (dial.id, Arc::clone(&self.ids));
+        let block = config.gateway.as_ref();
+        let tls = block.and_then(|it| it.tls_for(&dial.remote.name)).cloned();
+        let connect = move || {
+            let opened = gateway_dial::open(&dial, tls.as_ref(), &ids);
+            Control::DialledGateway(id, opened.map(Box::new))
+        };
+        self.run_apart(connect, |error| Control::DialledGateway(id, Err(error)));
     }
 
     /// Runs `work` on a new thread, because it can take seconds, and sends its result to the shard.

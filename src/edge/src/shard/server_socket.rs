@@ -1,4 +1,4 @@
-//! A leaf connection whose handshake has run on another thread, on its way into the engine.
+//! A leaf or gateway connection whose handshake has run on another thread.
 
 use std::io;
 use std::net::TcpStream;
@@ -11,7 +11,7 @@ use gnatsd_shards::Io;
 use super::layers::Layers;
 use super::sockets::{Socket, Sockets};
 
-/// Socket of a leaf connection that no shard watches.
+/// Socket of another server that no shard watches.
 #[derive(Debug)]
 pub struct ServerSocket {
     stream: TcpStream,
@@ -20,9 +20,14 @@ pub struct ServerSocket {
 }
 
 impl ServerSocket {
-    pub(super) fn new(stream: TcpStream, layers: Layers, connection: NewConnection) -> Self {
+    pub(super) fn new(
+        stream: TcpStream,
+        layers: Layers,
+        kind: PortKind,
+        connection: NewConnection,
+    ) -> Self {
         let connection = NewConnection {
-            kind: PortKind::Leaf,
+            kind,
             is_websocket_leaf: layers.has_websocket(),
             is_refused: false,
             ..connection

@@ -90,7 +90,7 @@ impl Socket {
             PortKind::Mqtt => ConnectionType::Mqtt,
             PortKind::Leaf if self.layers.has_websocket() => ConnectionType::WebSocketLeaf,
             PortKind::Leaf => ConnectionType::Leaf,
-            PortKind::Monitor | PortKind::Route => return None,
+            PortKind::Monitor | PortKind::Route | PortKind::Gateway => return None,
         })
     }
 

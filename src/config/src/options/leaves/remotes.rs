@@ -475,7 +475,11 @@ fn share_login(urls: &mut [ServerUrl]) {
 }
 
 /// Reads one string or a list of them, each with `parse`.
-fn list<T>(entry: &Entry, parse: fn(&str) -> Result<T, Reason>, findings: &mut Findings) -> Vec<T> {
+pub(crate) fn list<T>(
+    entry: &Entry,
+    parse: fn(&str) -> Result<T, Reason>,
+    findings: &mut Findings,
+) -> Vec<T> {
     let wanted = "a string or a list of strings";
     let items = match &entry.value.value {
         Value::String(_) => Ok(std::slice::from_ref(&entry.value)),

@@ -229,6 +229,7 @@ impl Connections {
     ) {
         cx.stats.slow_consumers += 1;
         cx.stats.slow_leaves += u64::from(self[key].peer.is_leaf());
+        cx.stats.slow_gateways += u64::from(self[key].peer.is_gateway());
         let who = self[key].identity(true);
         let text = format_args!("Slow Consumer Detected: {limit} Exceeded{who}");
         cx.log.add(Level::Info, &self[key].peer, text);

@@ -27,6 +27,8 @@ use crate::time::Time;
 
 /// Longest time between two PINGs on a route. Source: nats-server 2.15.
 const ROUTE_PING_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// Longest time between two PINGs on a gateway connection. Source: nats-server 2.15.
+const GATEWAY_PING_INTERVAL_MAX: Duration = Duration::from_secs(15);
 
 /// Whether a connection must log in before its operations are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,6 +121,7 @@ pub(crate) enum Protocol {
     Mqtt,
     Route,
     Leaf,
+    Gateway,
 }
 
 impl Peer {
@@ -129,6 +132,7 @@ impl Peer {
             PortKind::Mqtt => Protocol::Mqtt,
             PortKind::Route => Protocol::Route,
             PortKind::Leaf => Protocol::Leaf,
+            PortKind::Gateway => Protocol::Gateway,
         }
     }
 
@@ -141,6 +145,19 @@ impl Peer {
     #[inline]
     pub(crate) fn is_leaf(&self) -> bool {
         self.kind == PortKind::Leaf
+    }
+
+    /// Returns whether the peer is a server of another cluster.
+    #[inline]
+    pub(crate) fn is_gateway(&self) -> bool {
+        self.kind == PortKind::Gateway
+    }
+
+    /// Returns whether the peer is a server outside of this cluster. Its line may be slow, so a
+    /// full connection drops messages and stays open.
+    #[inline]
+    pub(crate) fn is_remote(&self) -> bool {
+        self.is_leaf() || self.is_gateway()
     }
 
     /// Returns whether this server has opened the connection.
@@ -262,6 +279,7 @@ pub(super) fn ping_interval(cx: &Context, kind: PortKind) -> Duration {
     let interval = cx.config.timeouts_for(kind).ping_interval;
     match kind {
         PortKind::Route => interval.min(ROUTE_PING_INTERVAL_MAX),
+        PortKind::Gateway => interval.min(GATEWAY_PING_INTERVAL_MAX),
         PortKind::Monitor
         | PortKind::Client
         | PortKind::WebSocket

@@ -35,6 +35,7 @@ impl Connections {
         let connection = self.table.at(key);
         let peer = connection.peer;
         cx.stats.dropped_at_leafnodes += count * u64::from(peer.is_leaf());
+        cx.stats.dropped_at_gateways += count * u64::from(peer.is_gateway());
         match self
             .drops
             .iter_mut()
@@ -42,12 +43,11 @@ impl Connections {
         {
             Some(known) => known.at = cx.now,
             None => {
-                let name = connection
-                    .client
-                    .texts
-                    .as_ref()
-                    .map(|it| &it.name)
-                    .filter(|it| !it.is_empty());
+                let texts = connection.client.texts.as_ref();
+                let name = match self.wires.get(key).filter(|_| peer.is_gateway()) {
+                    Some(wire) => str::from_utf8(&wire.origin).ok(),
+                    None => texts.map(|it| &*it.name).filter(|it| !it.is_empty()),
+                };
                 let name = name.map_or_else(
                     || format!("{}:{}", peer.ip, peer.port),
                     |it| format!("{it:.256}"),
@@ -55,6 +55,7 @@ impl Connections {
                 self.drops.truncate(REMEMBERED_MAX - 1);
                 self.drops.push_front(Drops {
                     cid: peer.cid,
+                    kind: peer.kind,
                     name,
                     reason,
                     at: cx.now,
@@ -66,7 +67,8 @@ impl Connections {
         };
         if reason == DropReason::Full && !mem::replace(&mut wire.was_full, true) {
             cx.stats.slow_consumers += 1;
-            cx.stats.slow_leaves += 1;
+            cx.stats.slow_leaves += u64::from(peer.is_leaf());
+            cx.stats.slow_gateways += u64::from(peer.is_gateway());
             cx.stats.full_leaves += 1;
         }
         if wire.next_warning <= cx.now {

@@ -84,12 +84,12 @@ impl Connection {
         self.outbox.pending_bytes() > bytes_max.max(limits.pending_bytes_max)
     }
 
-    /// Works like [`is_full`](Self::is_full) for other lines than messages. A leaf connection that
-    /// is full of messages must still take interest and PINGs.
+    /// Works like [`is_full`](Self::is_full) for other lines than messages. A leaf or gateway
+    /// connection that is full of messages must still take interest and PINGs.
     #[cold]
     pub(super) fn takes_no_lines(&self, cx: &Context) -> bool {
         let limits = &cx.config.limits;
-        match self.peer.is_leaf() {
+        match self.peer.is_remote() {
             true => {
                 self.outbox.pending_bytes()
                     > server_bytes_max(limits).saturating_add(limits.pending_bytes_max)

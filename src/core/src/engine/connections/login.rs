@@ -28,11 +28,11 @@ use crate::time::Time;
 const CREDENTIAL_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Connections {
-    /// Starts the login timeout of a new connection, if a login is required. A leaf and a device
-    /// must always send CONNECT.
+    /// Starts the login timeout of a new connection, if a login is required. A leaf, a gateway and
+    /// a device must always send CONNECT.
     pub(crate) fn start_login_deadline(&mut self, cx: &Context, key: ConnKey) {
         let auth = self[key].auth(cx);
-        if auth.is_required || self[key].peer.is_leaf() || self[key].is_device() {
+        if auth.is_required || self[key].peer.is_remote() || self[key].is_device() {
             let until = cx.now + auth.timeout;
             self[key].gate = LoginGate::AwaitingConnect { until };
             self.schedule_timer(key, until);
@@ -112,7 +112,7 @@ impl Connections {
         if let Some(cookies) = edge.take_cookies(key) {
             connection.client.fill_credentials(cookies);
         }
-        if connection.peer.is_leaf() {
+        if connection.peer.is_remote() {
             // The versions of the protocol between servers are not those of clients.
             connection.client.protocol = 0;
         }
@@ -151,7 +151,7 @@ impl Connections {
             // The result of the first check came after the options had changed.
             LoginGate::Checking { .. } => return self.check_login(cx, interest, edge, key),
             LoginGate::AwaitingConnect { .. }
-                if self[key].peer.is_leaf() || self[key].is_device() => {}
+                if self[key].peer.is_remote() || self[key].is_device() => {}
             _ if !self[key].auth(cx).is_required => drop(self.set_user(cx, interest, key, None)),
             LoginGate::AwaitingConnect { .. } => {}
             LoginGate::Open | LoginGate::CheckingAgain { .. } => {
@@ -297,7 +297,7 @@ impl Connections {
     ) -> bool {
         let permissions = user.as_ref().and_then(|user| user.permissions.clone());
         let account = user.as_ref().and_then(|user| user.account.as_deref());
-        let has_other_imports = match self[key].peer.is_route() {
+        let has_other_imports = match self[key].peer.is_route() || self[key].peer.is_gateway() {
             true => Some(false),
             false => self.enter_account(cx, key, account),
         };

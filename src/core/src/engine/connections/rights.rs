@@ -161,6 +161,7 @@ impl Connections {
     ) -> Verdict {
         let of_leaf = self.wires.get(key).and_then(|it| it.outbound.as_deref());
         let of_routes = cx.config.cluster.as_ref().and_then(|c| c.export.as_deref());
+        let of_routes = of_routes.filter(|_| !self[key].peer.is_gateway());
         match (of_leaf, of_routes) {
             (None, None) => Some(None),
             _ if !is_valid_subscription(subject) => Some(None),
@@ -342,7 +343,7 @@ impl Connections {
             };
             let sub = interest.sub(id);
             let verdict = match self[key].peer.protocol() {
-                Protocol::Route | Protocol::Leaf => {
+                Protocol::Route | Protocol::Leaf | Protocol::Gateway => {
                     self.may_export(cx, key, sub.subject(), sub.queue())
                 }
                 Protocol::Client | Protocol::Mqtt => {

@@ -57,7 +57,7 @@ pub(crate) enum Lag {
 }
 
 impl Connection {
-    /// Returns whether this is a route or a leaf connection.
+    /// Returns whether this is a route, a leaf connection or a gateway.
     #[inline]
     pub(crate) fn is_server(&self) -> bool {
         !self.peer.kind.has_clients()

@@ -246,6 +246,7 @@ impl Connections {
             PingAction::Close => {
                 cx.stats.stale_connections += 1;
                 cx.stats.stale_leaves += u64::from(peer.is_leaf());
+                cx.stats.stale_gateways += u64::from(peer.is_gateway());
                 let text = format_args!("Stale {} Connection - Closing", peer.kind.peer_name());
                 cx.log.add(Level::Debug, &peer, text);
                 let text = ProtocolError::StaleConnection.wire_text();

@@ -9,8 +9,8 @@ use super::slow_subjects::SlowSubjects;
 use super::{Connection, Connections, Output};
 use crate::accounts::{AccountId, Accounts};
 use crate::engine::refs::{ConnRef, Origin};
+use crate::gateway::{WRAPPING_TIME, WrappedReplies};
 use crate::interest::ConnKey;
-use crate::leaf::WrappedReplies;
 use crate::permissions::Permissions;
 use crate::proto::route::write::{self, LineStart};
 use crate::proto::route::{Dialect, RouteInfo};
@@ -35,6 +35,18 @@ pub(crate) enum Side {
     Leaf,
     /// A hub that this server has dialled.
     Hub,
+    /// A server of another cluster that this server has dialled, and sends messages to.
+    Outbound,
+    /// A server of another cluster that has dialled, and sends messages here.
+    Inbound,
+}
+
+impl Side {
+    /// Returns whether the connection joins one account, and not all of them.
+    #[inline(always)]
+    pub(crate) fn is_leaf(self) -> bool {
+        matches!(self, Side::Leaf | Side::Hub)
+    }
 }
 
 /// PINGs in the backlog for a nats-server, whose PONGs serve as receipts.
@@ -79,7 +91,7 @@ pub(crate) struct Wire {
     pub(crate) has_traces: bool,
     /// Name of the server, or empty.
     pub(crate) name: Box<str>,
-    /// Cluster at the other end of a leaf connection, or empty.
+    /// Cluster at the other end of a leaf or gateway connection, or empty.
     pub(crate) origin: Rc<[u8]>,
     /// Subscribe permissions with the subjects that may leave on a leaf connection.
     pub(crate) outbound: Option<Arc<Permissions>>,
@@ -121,7 +133,7 @@ pub(crate) struct Wire {
     pub(crate) pings: u64,
     /// Number of these that it has answered.
     pub(crate) pongs: u64,
-    /// Reply subjects that the gateways of a hub have wrapped.
+    /// Reply subjects that the other cluster, or the gateways of a hub, have wrapped.
     pub(crate) wrapped: WrappedReplies,
 }
 
@@ -139,6 +151,13 @@ impl Wire {
             name: info.server_name.as_str().into(),
             ..Wire::new(Side::Route, has_headers)
         }
+    }
+
+    /// Brings `is_plain` up to date after a change of the slow or the wrapped subjects.
+    pub(crate) fn choose_path(&mut self) {
+        self.is_plain = self.dialect == Dialect::Two
+            && self.slow_subjects.count() == 0
+            && self.wrapped.next_end().is_none();
     }
 
     /// Returns a wire for one account, without limits or extensions.
@@ -186,6 +205,8 @@ struct AccountStart {
     name: Arc<str>,
     /// `None` if the name is too long for a [`LineStart`].
     start: Option<LineStart>,
+    /// Time until which the other clusters may lack some interest in the account.
+    wraps_until: Time,
 }
 
 /// Wires of a shard. A connection has one from the end of its handshake until it is released.
@@ -193,7 +214,11 @@ struct AccountStart {
 pub(crate) struct Wires {
     by_key: Vec<Option<Wire>>,
     /// Number of wires that are no routes.
-    leaves: usize,
+    remotes: usize,
+    /// The inbound gateways from other gnatsd, which hold the publishers of slow subjects.
+    holding_gateways: Vec<ConnKey>,
+    /// What this server puts in front of a reply subject that it wraps.
+    pub(crate) wrapping: Vec<u8>,
     /// Entries by account id. That of a removed account stays, because its subscriptions end later.
     accounts: Vec<Option<AccountStart>>,
     system: Option<AccountId>,
@@ -215,22 +240,43 @@ impl Wires {
         let at = key.0 as usize;
         self.by_key
             .resize_with(self.by_key.len().max(at + 1), || None);
-        self.leaves += usize::from(wire.side != Side::Route);
+        self.remotes += usize::from(wire.side != Side::Route);
+        self.holding_gateways
+            .extend((wire.side == Side::Inbound && wire.has_via).then_some(key));
         self.by_key[at] = Some(wire);
     }
 
     #[inline]
     pub(super) fn remove(&mut self, key: ConnKey) {
         if let Some(wire) = self.by_key.get_mut(key.0 as usize).and_then(Option::take) {
-            self.leaves -= usize::from(wire.side != Side::Route);
+            self.remotes -= usize::from(wire.side != Side::Route);
+            self.holding_gateways.retain(|&other| other != key);
         }
     }
 
-    /// Returns whether there are leaf connections. Otherwise the message of a server is only for
-    /// clients.
+    /// Returns whether there are leaf or gateway connections. Otherwise the message of a server is
+    /// only for clients.
     #[inline]
-    pub(crate) fn has_leaves(&self) -> bool {
-        self.leaves > 0
+    pub(crate) fn has_remotes(&self) -> bool {
+        self.remotes > 0
+    }
+
+    pub(crate) fn holding_gateways(&self) -> &[ConnKey] {
+        &self.holding_gateways
+    }
+
+    /// Notes that an account has gained interest, which the other clusters will learn late.
+    pub(crate) fn start_wrapping(&mut self, id: AccountId, now: Time) {
+        if let Some(Some(account)) = self.accounts.get_mut(id.index()) {
+            account.wraps_until = now + WRAPPING_TIME;
+        }
+    }
+
+    /// Returns whether the reply subjects of an account must be wrapped for other clusters.
+    #[inline]
+    pub(crate) fn wraps(&self, id: AccountId, now: Time) -> bool {
+        let account = self.accounts.get(id.index()).and_then(Option::as_ref);
+        account.is_some_and(|it| now < it.wraps_until)
     }
 
     /// Adds the names of new accounts.
@@ -243,7 +289,9 @@ impl Wires {
             let at = account.id().index();
             self.accounts
                 .resize_with(self.accounts.len().max(at + 1), || None);
+            let old = self.accounts[at].take();
             self.accounts[at] = Some(AccountStart {
+                wraps_until: old.map_or(Time::ZERO, |it| it.wraps_until),
                 name: Arc::clone(account.name()),
                 start: LineStart::new(account.name().as_bytes()),
             });
@@ -257,10 +305,10 @@ impl Wires {
     }
 
     /// Returns whether the counters leave out the messages of an account on `wire`. Those of routes
-    /// show only the traffic of clients.
+    /// and gateways show only the traffic of clients.
     #[inline(always)]
     pub(crate) fn is_uncounted(&self, wire: &Wire, id: AccountId) -> bool {
-        id != AccountId::DEFAULT && self.system == Some(id) && wire.side == Side::Route
+        id != AccountId::DEFAULT && self.system == Some(id) && !wire.side.is_leaf()
     }
 
     /// Returns what precedes the subject in a message of the account `id`. It may be in `buffer`.

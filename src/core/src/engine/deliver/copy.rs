@@ -563,7 +563,7 @@ impl<'a> Fanout<'a> {
     /// received: a link refuses them, and is still a responder.
     #[cold]
     fn skip_overfull(&mut self, key: ConnKey, count: u64) -> bool {
-        if self.connections[key].peer.is_leaf() {
+        if self.connections[key].peer.is_remote() {
             self.connections
                 .count_drop(self.cx, key, DropReason::Full, count, b"");
             self.handle_large_outbox(key, self.connections[key].outbox.pending_bytes());

@@ -3,7 +3,7 @@
 
 use super::{Feed, Reach};
 use crate::engine::Edge;
-use crate::engine::connections::{Connection, Output, Wires};
+use crate::engine::connections::{Connection, Output, Side, Wires};
 use crate::engine::context::Context;
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Envelope, Permit};
@@ -13,6 +13,7 @@ use crate::meter::DELIVERY_WORK;
 use crate::proto::route::split_stream_reply;
 use crate::proto::route::write::LineStart;
 use crate::shard_set::ShardSet;
+use crate::time::Time;
 
 /// Returns whether a message needs nothing but a copy if it has one ordinary receiver.
 ///
@@ -136,7 +137,7 @@ pub(super) fn copy_to_only_receiver<'a, F: Feed<'a>>(
         false => client_line(message, connection, sub),
         // Where the message of another server may go depends on that server.
         true if message.origin.shard == cx.shard || connection.is_traced() => None,
-        true => server_line(message, wires, sub, &mut buffer),
+        true => server_line(message, wires, sub, cx.now, &mut buffer),
     };
     let Some(line) = line else { return false };
     let each = line.start.len() + message.subject.len() + line.sid.len() + DELIVERY_WORK;
@@ -223,9 +224,13 @@ fn server_line<'a>(
     message: &Envelope<'_>,
     wires: &Wires,
     sub: &Sub,
+    now: Time,
     buffer: &'a mut Option<LineStart>,
 ) -> Option<Line<'a>> {
     let wire = wires.get(sub.conn()).filter(|_| is_only_content(message))?;
+    if wire.side == Side::Outbound && wires.wraps(message.account, now) {
+        return None;
+    }
     Some(Line {
         start: wires.verbatim_start(wire, message.account, message.headers_len > 0, buffer)?,
         sid: &[],
@@ -248,7 +253,7 @@ fn send_to_only_group<'a, F: Feed<'a>>(
         && !message.groups.is_empty()
         && !set.may_deliver_twice()
         && let Some(shard) = set.groups[0].only_remote_shard()
-        && (!parts.connections.wires().has_leaves() || set.groups[0].members.is_empty())
+        && (!parts.connections.wires().has_remotes() || set.groups[0].members.is_empty())
         && is_only_sent(message, ShardSet::one(shard))
     {
         let bytes = parts
@@ -279,7 +284,7 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
     feed: &mut F,
 ) -> bool {
     let is_published = F::REACH == Reach::AllShards;
-    let has_here = || is_published || parts.connections.wires().has_leaves();
+    let has_here = || is_published || parts.connections.wires().has_remotes();
     let shards = parts.interest.shards(receivers);
     let is_elsewhere = match receivers {
         Receivers::Set(found) => {

@@ -16,6 +16,27 @@ pub(crate) enum Reach {
     Relayed,
 }
 
+/// What another server has said about the way of its message, which decides where it may go on.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Passage<'a> {
+    /// Cluster of leaves that a route names as the origin, or nothing.
+    pub(crate) origin: &'a [u8],
+    /// What has preceded the reply subject if that was wrapped. Routes and gateways get it back.
+    pub(crate) wrapping: &'a [u8],
+    /// Whether the subject was wrapped. Nobody else has then got the message, so it goes on like
+    /// that of a client.
+    pub(crate) is_unwrapped: bool,
+}
+
+impl Passage<'_> {
+    /// Passage of a message about which nothing is said.
+    pub(crate) const NONE: Passage<'static> = Passage {
+        origin: b"",
+        wrapping: b"",
+        is_unwrapped: false,
+    };
+}
+
 /// Source of messages for the pipeline, positioned at the current message. A *series* consists of
 /// consecutive messages with the same publisher and subject. They share one match and one pass
 /// through the pipeline. The default methods describe a single message.
@@ -74,9 +95,9 @@ pub(crate) trait Feed<'a> {
         false
     }
 
-    /// Returns the cluster of leaves that a route names as the origin of its message, or nothing.
+    /// Returns what another server has said about the way of its message.
     #[inline(always)]
-    fn routed_origin(&self) -> &[u8] {
-        &[]
+    fn passage(&self) -> &Passage<'_> {
+        &Passage::NONE
     }
 }

@@ -39,7 +39,7 @@ use crate::interest::{AccountId, ConnKey, SearchId};
 use crate::proto::{Publish, trace};
 use copy::Fanout;
 use copy::Scratch;
-pub(crate) use feed::{Feed, Reach};
+pub(crate) use feed::{Feed, Passage, Reach};
 use held::HeldDeliveries;
 pub(crate) use pipeline::{Blocked, Outcome};
 pub(crate) use relay::{Relay, Relayed};

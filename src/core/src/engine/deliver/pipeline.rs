@@ -300,7 +300,7 @@ fn copy_series<'a, F: Feed<'a>>(
             is_repeat = !is_local && spread_run(fanout, peers, message, run);
             feed.consume_run(run);
             let is_done = match feed.reaches_servers(fanout.cx) {
-                true => fanout.copy_to_servers(message, Some(run), feed.routed_origin()),
+                true => fanout.copy_to_servers(message, Some(run), feed.passage()),
                 false => fanout.copy_planned(edge, message, &plan),
             };
             if !is_done {
@@ -310,7 +310,7 @@ fn copy_series<'a, F: Feed<'a>>(
             is_repeat = !is_local && spread(fanout, peers, message, F::REACH, is_repeat);
             feed.consume(message);
             let is_done = match feed.reaches_servers(fanout.cx) {
-                true => fanout.copy_to_servers(message, None, feed.routed_origin()),
+                true => fanout.copy_to_servers(message, None, feed.passage()),
                 false => fanout.copy(message, None),
             };
             if !is_done {

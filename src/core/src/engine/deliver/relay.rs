@@ -1,6 +1,6 @@
-//! Puts the message of a route or a leaf connection into the pipeline.
+//! Puts the message of another server into the pipeline.
 
-use super::{Deliveries, Feed, Outcome, Reach};
+use super::{Deliveries, Feed, Outcome, Passage, Reach};
 use crate::accounts::AccountId;
 use crate::engine::Edge;
 use crate::engine::context::Context;
@@ -28,7 +28,8 @@ pub(crate) struct Relayed<'a> {
     pub(crate) op: &'a [u8],
     /// Whether the message has passed a service import.
     pub(crate) is_imported: bool,
-    /// Whether the sender could not name the queue groups, because the subject was mapped here.
+    /// Whether the sender could not name the queue groups, because the subject was mapped or
+    /// unwrapped here.
     pub(crate) is_for_all_groups: bool,
     /// The oldest fence for which the route of the message is late.
     pub(crate) late_fence: Option<u32>,
@@ -36,13 +37,15 @@ pub(crate) struct Relayed<'a> {
     pub(crate) requester: Option<(u16, Detour)>,
     /// Trace that the delivery is part of.
     pub(crate) trace: Option<TraceId>,
+    /// Its origin is taken from `routed`.
+    pub(crate) passage: Passage<'a>,
 }
 
 /// Feed of one relayed message. It has no [series](Feed), because each line names its own
 /// receivers.
 struct FromServer<'a> {
     conn: ConnRef,
-    origin: &'a [u8],
+    passage: Passage<'a>,
 }
 
 impl Feed<'_> for FromServer<'_> {
@@ -58,8 +61,8 @@ impl Feed<'_> for FromServer<'_> {
     }
 
     #[inline(always)]
-    fn routed_origin(&self) -> &[u8] {
-        self.origin
+    fn passage(&self) -> &Passage<'_> {
+        &self.passage
     }
 }
 
@@ -131,8 +134,11 @@ impl Relay {
         if let Some(trace) = relayed.trace {
             deliveries.traces().add_delivery(trace, &mut message);
         }
-        let origin = routed.origin;
-        let mut feed = FromServer { conn, origin };
+        let passage = Passage {
+            origin: routed.origin,
+            ..relayed.passage
+        };
+        let mut feed = FromServer { conn, passage };
         let outcome = deliveries.deliver(parts, edge, found, message, &mut feed);
         if relayed.requester.is_some() && parts.peers.has_full_batch() {
             send_batches(parts, edge);

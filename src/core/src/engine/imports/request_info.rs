@@ -77,7 +77,7 @@ impl<'a> RequestInfo<'a> {
         let (config, connection) = (&parts.cx.config, &parts.connections[key]);
         let texts = connection.client.texts.as_deref();
         let account = config.accounts.get(connection.account());
-        let has_server = shares || config.cluster.is_some();
+        let has_server = shares || config.cluster.is_some() || config.gateway.is_some();
         RequestInfo {
             acc: account.map_or("", |account| account.name()),
             svc,

@@ -4,6 +4,7 @@
 use crate::engine::connections::{CatchUp, Wait};
 use crate::engine::context::Context;
 use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach};
+use crate::engine::gateways::Gateways;
 use crate::engine::imports::Imports;
 use crate::engine::leaves::Leaves;
 use crate::engine::output::{flush_large, handle_lag_notice};
@@ -78,11 +79,19 @@ impl<'a> Feed<'a> for Records<'a, '_> {
 /// Tells the other servers the changes of interest. They must know the subscription for a reply
 /// before they get the request.
 #[inline(always)]
-fn announce(parts: &mut Parts, routes: &mut Option<Box<Routes>>, leaves: &mut Option<Box<Leaves>>) {
+fn announce(
+    parts: &mut Parts,
+    routes: &mut Option<Box<Routes>>,
+    leaves: &mut Option<Box<Leaves>>,
+    gateways: &mut Option<Box<Gateways>>,
+) {
     if let Some(routes) = routes {
         routes.announce_changes(parts);
         if let Some(leaves) = leaves {
             leaves.announce_changes(parts);
+        }
+        if let Some(gateways) = gateways {
+            gateways.announce_changes(parts);
         }
     }
 }
@@ -90,7 +99,12 @@ fn announce(parts: &mut Parts, routes: &mut Option<Box<Routes>>, leaves: &mut Op
 impl Engine {
     /// Calls [`announce`].
     pub(super) fn announce_changes(&mut self) {
-        announce(&mut self.parts, &mut self.routes, &mut self.leaves);
+        announce(
+            &mut self.parts,
+            &mut self.routes,
+            &mut self.leaves,
+            &mut self.gateways,
+        );
     }
 
     /// Delivers messages from the lanes. Each has a share of its own.
@@ -186,6 +200,7 @@ impl Engine {
             imports,
             routes,
             leaves,
+            gateways,
             ..
         } = self;
         let start = parts.cx.quota.spent();
@@ -201,7 +216,7 @@ impl Engine {
             let label = feed.reader.read_label();
             if !feed.reader.read(&mut message) {
                 if feed.reader.is_at_detour() {
-                    announce(parts, routes, leaves);
+                    announce(parts, routes, leaves, gateways);
                 }
                 match handle_other((imports, deliveries), parts, edge, from, feed.reader) {
                     true => continue,
@@ -217,7 +232,7 @@ impl Engine {
                 // left.
                 apply_interest(parts, edge);
             }
-            announce(parts, routes, leaves);
+            announce(parts, routes, leaves, gateways);
             let (source, account, subject) = (feed.source(), message.account, message.subject);
             let found = if message.is_imported {
                 imports.note_request(parts, &{ message });

@@ -8,13 +8,16 @@ use super::translated::{begin_trace, conclude, run_steps};
 use crate::client::CloseReason;
 use crate::engine::Edge;
 use crate::engine::connections::Farewell;
-use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed, may_get_reports};
+use crate::engine::deliver::{
+    Blocked, Deliveries, Outcome, Passage, Relay, Relayed, may_get_reports,
+};
 use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
-use crate::engine::leaves::{fits_with_room, remember_wrapping, words_bytes_max};
+use crate::engine::leaves::{fits_with_room, words_bytes_max};
 use crate::engine::parts::Parts;
 use crate::engine::peers::TraceId;
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
+use crate::engine::servers::{remember_wrapping, takes_wrapping};
 use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
 use crate::leaf::{Border, is_exempt_in_go, may_be_reply, stays_local};
@@ -135,7 +138,12 @@ impl<'a> Arrival<'a> {
         if let Some(wrapped) = routed.reply
             && let Some(plain) = unwrap_gateway_reply(wrapped)
             && self.fits(&routed, len)
-            && let Err(full) = remember_wrapping(parts, edge, key, plain, wrapped)
+            // The interest in acknowledgements is older than their deliveries.
+            && parts.connections[key].peer.is_dialled()
+            && !plain.starts_with(b"$JS.")
+            && takes_wrapping(parts, key, plain)
+            && let place = (key, parts.connections[key].account())
+            && let Err(full) = remember_wrapping(parts, edge, place, [plain, wrapped])
         {
             return Handled::Blocked(full.into());
         }
@@ -388,6 +396,7 @@ impl<'a> Arrival<'a> {
             is_imported: false,
             is_for_all_groups,
             requester: None,
+            passage: Passage::NONE,
             trace,
         };
         Ok(self

@@ -7,6 +7,7 @@ mod mqtt;
 mod operations;
 mod publish;
 mod read;
+mod servers;
 mod translated;
 
 use super::deliver::Blocked;

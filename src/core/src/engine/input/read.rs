@@ -1,7 +1,6 @@
 //! Reads from a connection, and divides its input into operations. This is the first step on the
 //! path of a PUB.
 
-use super::leaves::{Arrival, LIMITS_BEFORE_LOGIN};
 use super::mqtt::{self, FromDevice};
 use super::publish::{Operation, handle_publish};
 use super::translated::handle_translated;
@@ -18,14 +17,10 @@ use crate::engine::parts::{Parts, apply_interest};
 use crate::engine::peers::FullLane;
 use crate::engine::schedule::prices::{OPERATION_BYTE_WORK, READ_WORK, RECEIVED_BYTES_PER_WORK};
 use crate::engine::schedule::{Class, Job};
-use crate::engine::servers::{has_line_break, ignore_message, route_limits, trace};
 use crate::engine::{Edge, Engine, Mutant, Received};
 use crate::interest::ConnKey;
 use crate::mqtt::End;
-use crate::proto::leaf::parse_leaf;
-use crate::proto::route::{ParsedRoute, RouteOp};
 use crate::proto::{self, Op, ParseError, ParseLimits, Parsed, encode};
-use crate::route::pieces::is_piece;
 
 /// Returns whether `held` bytes are enough to parse an operation of `needed` bytes again. A wrong
 /// end of the payload can be found one byte early.
@@ -410,6 +405,7 @@ impl Engine {
             Protocol::Mqtt => return self.handle_device_input(edge, key, input),
             Protocol::Route => return self.handle_route_operation(edge, key, input),
             Protocol::Leaf => return self.handle_leaf_operation(edge, key, input),
+            Protocol::Gateway => return self.handle_gateway_operation(edge, key, input),
         }
         let (imports, deliveries) = (&mut self.imports, &mut self.deliveries);
         if parts.connections[key].is_link()
@@ -510,154 +506,5 @@ impl Engine {
         let _ = self.for_device().run_last_commands(edge, key);
         let session = self.parts.connections[key].device().session();
         session.is_none_or(|it| it.end().is_some())
-    }
-
-    /// Handles the operation of another server at the start of `input`.
-    fn handle_route_operation(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        input: &[u8],
-    ) -> Handled {
-        if self.leaves.is_some() && input.get(1) != Some(&b'S') {
-            // Unless this is more interest, it may be a request that goes on to a leaf.
-            self.announce_changes();
-        }
-        if let Some(routes) = &mut self.routes {
-            match routes.relay(&mut self.deliveries, &mut self.parts, edge, key, input) {
-                Ok(0) if is_piece(input) && routes.is_channel(key) => {
-                    return match routes.read_piece(&mut self.parts, key, input) {
-                        len if len > input.len() => Handled::Incomplete(len),
-                        len => Handled::Done(len),
-                    };
-                }
-                Ok(0) => {}
-                Ok(len) => return Handled::Done(len),
-                Err(blocked) => return Handled::Blocked(blocked),
-            }
-        }
-        let parsed = self
-            .routes
-            .as_mut()
-            .map(|routes| routes.parse(&self.parts, key, input));
-        let (op, len) = match parsed.unwrap_or(Ok(ParsedRoute::More)) {
-            Ok(ParsedRoute::Op(op, len)) => (op, len),
-            Ok(ParsedRoute::More) => return Handled::Incomplete(0),
-            Ok(ParsedRoute::Body(needed)) => return Handled::Incomplete(needed),
-            Err(error) => {
-                self.parts
-                    .connections
-                    .refuse_input(&mut self.parts.cx, key, &error);
-                return Handled::Done(0);
-            }
-        };
-        // The PONG confirms that earlier messages of clients have been sent.
-        if matches!(op, RouteOp::Ping) && !self.catch_up(edge, key, CatchUp::Done) {
-            return Handled::Blocked(Blocked::Waiting);
-        }
-        let Engine {
-            parts,
-            deliveries,
-            routes,
-            ..
-        } = self;
-        let result = routes
-            .as_mut()
-            .map(|routes| routes.handle(deliveries, parts, edge, key, &op, &input[..len]));
-        match result {
-            Some(Err(blocked)) => Handled::Blocked(blocked),
-            _ => Handled::Done(len),
-        }
-    }
-
-    /// Handles the operation of a leaf connection at the start of `input`, or several messages.
-    #[inline(never)]
-    fn handle_leaf_operation(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        input: &[u8],
-    ) -> Handled {
-        let limits = match self.parts.connections[key].has_login() {
-            true => route_limits(&self.parts.cx.config.limits),
-            false => LIMITS_BEFORE_LOGIN,
-        };
-        if !input.starts_with(b"LS") {
-            self.announce_changes();
-        }
-        if !self.parts.cx.config.trace
-            && let Some((mut arrival, parts)) = self.arrival(key)
-            && let Some(handled) = arrival.handle_canonical(parts, edge, input, &limits)
-        {
-            return handled;
-        }
-        let (op, len) = match parse_leaf(input, &limits) {
-            Ok(ParsedRoute::Op(op, len)) => (op, len),
-            Ok(ParsedRoute::More) => return Handled::Incomplete(0),
-            Ok(ParsedRoute::Body(needed)) => return Handled::Incomplete(needed),
-            Err(error) => {
-                self.parts
-                    .connections
-                    .refuse_input(&mut self.parts.cx, key, &error);
-                return Handled::Done(0);
-            }
-        };
-        let handled = self.handle_parsed_of_leaf(edge, key, &op, &input[..len]);
-        if self.parts.cx.config.trace && matches!(handled, Handled::Plain(1..) | Handled::Done(1..))
-        {
-            trace(&mut self.parts, key, &op, &input[..len]);
-        }
-        handled
-    }
-
-    /// Handles the operation `op`, which was parsed from `bytes`.
-    fn handle_parsed_of_leaf(
-        &mut self,
-        edge: &mut impl Edge,
-        key: ConnKey,
-        op: &RouteOp<'_>,
-        bytes: &[u8],
-    ) -> Handled {
-        if let (RouteOp::Message(routed), Some((mut arrival, parts))) = (op, self.arrival(key)) {
-            if has_line_break(routed) {
-                ignore_message(parts, key, routed);
-                return Handled::Done(bytes.len());
-            }
-            return arrival.handle_any(parts, edge, *routed, bytes);
-        }
-        if let RouteOp::Ping = op {
-            // The PONG confirms that earlier messages and subscriptions of clients have been sent.
-            if !self.catch_up(edge, key, CatchUp::Done) {
-                return Handled::Blocked(Blocked::Waiting);
-            }
-            self.announce_changes();
-        }
-        self.parts
-            .cx
-            .quota
-            .charge(bytes.len() * OPERATION_BYTE_WORK);
-        let leaves = self.leaves.as_mut().expect("the owner of leaf connections");
-        if matches!(op, RouteOp::AddInterest { .. }) && leaves.announce_first(&mut self.parts, key)
-        {
-            return Handled::Done(0);
-        }
-        match leaves.handle(&mut self.parts, edge, key, op) {
-            Ok(()) => Handled::Done(bytes.len()),
-            Err(lane) => Handled::Blocked(lane.into()),
-        }
-    }
-
-    /// Prepares for the messages of the leaf connection `key`, if that is established.
-    #[inline]
-    fn arrival(&mut self, key: ConnKey) -> Option<(Arrival<'_>, &mut Parts)> {
-        let relay = self.leaves.as_mut()?.relay();
-        let arrival = Arrival::new(
-            &mut self.imports,
-            &mut self.deliveries,
-            relay,
-            &self.parts,
-            key,
-        )?;
-        Some((arrival, &mut self.parts))
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::limits::Limits;
 use crate::accounts::Accounts;
 use crate::auth::{AuthRules, Secret};
+use crate::gateway::GatewayConfig;
 use crate::leaf::LeafConfig;
 use crate::mqtt::MqttConfig;
 use crate::permissions::Permissions;
@@ -34,6 +35,8 @@ pub struct EngineConfig {
     pub cluster: Option<ClusterConfig>,
     /// Options for leaf connections. `None` without a block `leafnodes`.
     pub leaves: Option<LeafConfig>,
+    /// Options for the connections to other clusters. `None` without a block `gateway`.
+    pub gateway: Option<GatewayConfig>,
     /// Options for the sessions of devices.
     pub mqtt: MqttConfig,
     /// Which failed attempts to reach a server are logged as errors.
@@ -81,6 +84,7 @@ impl EngineConfig {
                 self.other_ports.get(kind).is_some()
             }
             PortKind::Route => self.cluster.is_some(),
+            PortKind::Gateway => self.gateway.is_some(),
         }
     }
 }

@@ -13,6 +13,7 @@ use super::log::LogLine;
 use crate::auth::{Credentials, Login, Nonce, User};
 use crate::client::{Client, CloseReason};
 use crate::engine::MovedConnection;
+use crate::gateway::GatewayDial;
 use crate::interest::ConnKey;
 use crate::leaf::{HubDial, Packing};
 use crate::route::{ClientUrls, Dial, Lookup};
@@ -232,6 +233,11 @@ pub trait Edge: Lanes {
     /// Opens a connection to a hub. The result must be passed to `Engine::open_to_hub`, or to
     /// `Engine::handle_failed_hub_dial`.
     fn dial_hub(&mut self, dial: HubDial) {
+        let _ = dial;
+    }
+    /// Opens a connection to another cluster. The result must be passed to `Engine::open`, or to
+    /// `Engine::handle_failed_gateway_dial`.
+    fn dial_gateway(&mut self, dial: GatewayDial) {
         let _ = dial;
     }
     /// Makes both directions of a leaf connection streams of S2, or changes their `packing`.

@@ -16,8 +16,9 @@ pub enum SystemEvent {
     SystemLogin,
     /// A server has joined or left the cluster.
     Members,
-    /// A leaf connection has started, and its peer has had time to announce its interest.
-    LeafJoined,
+    /// A leaf or gateway connection has started, and its peer has had time to announce its
+    /// interest.
+    RemoteJoined,
     /// Another server has interest in this account, which the resolver has not loaded.
     WantedAccount(Box<str>),
 }

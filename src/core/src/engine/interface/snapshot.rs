@@ -42,6 +42,10 @@ pub struct ShardStats {
     pub leaves: u64,
     /// Number of messages that were too large for a leaf connection, or found it full.
     pub dropped_at_leafnodes: u64,
+    /// Number of messages that found a gateway connection full.
+    pub dropped_at_gateways: u64,
+    /// Number of other clusters with an outbound connection.
+    pub gateways: u64,
     /// Number of messages received from clients, including those that were refused or had no
     /// subscribers.
     pub in_msgs: u64,
@@ -57,10 +61,14 @@ pub struct ShardStats {
     pub full_leaves: u64,
     /// Number of the slow consumers that were leaf connections.
     pub slow_leaves: u64,
+    /// Number of the slow consumers that were gateway connections.
+    pub slow_gateways: u64,
     /// Number of connections closed because of unanswered PINGs.
     pub stale_connections: u64,
     /// Number of the stale connections that were leaf connections.
     pub stale_leaves: u64,
+    /// Number of the stale connections that were gateway connections.
+    pub stale_gateways: u64,
     /// Number of times a publisher was paused for a lagging subscriber.
     pub stalled_clients: u64,
     /// Current memory usage of the shard's connections, in bytes. Covers pending output, buffered
@@ -352,6 +360,56 @@ pub struct LeafSnapshot {
     pub compression: &'static str,
 }
 
+/// State of an established gateway connection, as shown in `/gatewayz`.
+#[derive(Clone, Debug)]
+pub struct GatewaySnapshot {
+    /// State of the connection. Its name is the id of the other server.
+    pub connection: ConnSnapshot,
+    /// Name of the other cluster.
+    pub cluster: String,
+    /// Whether this server has dialled, and sends its messages here.
+    pub is_outbound: bool,
+    /// The accounts with interest, if the query has asked for them.
+    pub accounts: Vec<GatewayInterest>,
+}
+
+/// The interest in one account that has crossed a gateway connection.
+#[derive(Clone, Debug, Default)]
+pub struct GatewayInterest {
+    /// Name of the account.
+    pub name: String,
+    /// Number of the other cluster's subjects and queue groups. It is 0 on an inbound connection.
+    pub subscriptions: u64,
+    /// Number of the queue groups among them.
+    pub queue_groups: u64,
+    /// The subjects, each with its queue group if it has one. Thousands of them are cut off.
+    pub subjects: Vec<(String, Option<String>)>,
+}
+
+/// State of another cluster that this server dials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterSnapshot {
+    /// Name of the cluster.
+    pub name: String,
+    /// Configured addresses, as `host:port`. A discovered cluster has none.
+    pub urls: Vec<String>,
+    /// Time for which there has been no outbound connection. `None` while there is one.
+    pub down_for: Option<Duration>,
+    /// Whether the connection is open, but the peer leaves a PING unanswered and sends nothing.
+    pub is_silent: bool,
+    /// Why the last attempt has failed or the last connection has ended.
+    pub last_error: Option<String>,
+}
+
+/// The other clusters, and the connections with them.
+#[derive(Clone, Debug, Default)]
+pub struct GatewaysSnapshot {
+    /// The listed and the discovered clusters.
+    pub clusters: Vec<ClusterSnapshot>,
+    /// The established connections.
+    pub connections: Vec<GatewaySnapshot>,
+}
+
 /// Why a message has not crossed a connection to another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropReason {
@@ -382,7 +440,9 @@ impl DropReason {
 pub struct Drops {
     /// Id of the connection.
     pub cid: u64,
-    /// Name of the other server, or else its address.
+    /// Kind of the connection.
+    pub kind: PortKind,
+    /// Name of the other server, or else its address. For a gateway, it is that of the cluster.
     pub name: String,
     /// Why they were dropped.
     pub reason: DropReason,

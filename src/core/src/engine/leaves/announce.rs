@@ -11,7 +11,7 @@ use crate::engine::Edge;
 use crate::engine::connections::Connection;
 use crate::engine::parts::Parts;
 use crate::engine::schedule::Share;
-use crate::engine::servers::ANNOUNCED_AHEAD_BYTES;
+use crate::engine::servers::{ANNOUNCED_AHEAD_BYTES, has_little_pending, has_room_for_interest};
 use crate::interest::{ConnKey, Holder, Offer, OfferKey};
 use crate::leaf::{Border, may_be_reply, stays_local};
 use crate::meter::RECEIVER_WORK;
@@ -22,9 +22,6 @@ use crate::subject::{LOOP_PREFIX, is_loop_subject, is_service_reply};
 
 /// Built-in import that only the server of the client must answer.
 const USER_INFO: &[u8] = b"$SYS.REQ.USER.INFO";
-
-/// Pending bytes up to which a new connection gets older interest without waiting for its socket.
-const OLDER_BYTES_MAX: usize = 16 << 20;
 
 /// An account that has leaf connections.
 #[derive(Debug, Default)]
@@ -141,7 +138,9 @@ impl Announcer {
         }
         for _ in 0..self.behind.len() {
             match self.behind.pop_front() {
-                Some((key, last)) if has_room(parts, key) => self.announce_older(parts, key, &last),
+                Some((key, last)) if has_room_for_interest(parts, key) => {
+                    self.announce_older(parts, key, &last)
+                }
                 waiting => self.behind.extend(waiting),
             }
             if parts.cx.quota.is_spent(edge) {
@@ -171,7 +170,9 @@ impl Announcer {
     /// # Cost
     /// Linear in the number of those that lack some.
     pub(super) fn can_continue(&self, parts: &Parts) -> bool {
-        self.behind.iter().any(|&(key, _)| has_room(parts, key))
+        self.behind
+            .iter()
+            .any(|&(key, _)| has_room_for_interest(parts, key))
     }
 
     /// Announces the changes since the last call.
@@ -257,22 +258,10 @@ impl Joined {
                 parts
                     .cx
                     .quota
-                    .charge(offers.count((id, subject, b""), Holder::SERVER, delta));
+                    .charge(offers.count((id, subject, b""), Holder::IMPORTS, delta));
             }
         }
     }
-}
-
-/// Returns whether a connection takes older interest now. Messages must not crowd that out, so it
-/// is also enough that the socket has just accepted data.
-fn has_room(parts: &Parts, key: ConnKey) -> bool {
-    let connection = &parts.connections[key];
-    connection.is_open() && (!connection.is_blocked || has_little_pending(parts, key))
-}
-
-fn has_little_pending(parts: &Parts, key: ConnKey) -> bool {
-    let bytes_max = OLDER_BYTES_MAX.min(parts.cx.config.limits.pending_bytes_max / 4);
-    parts.connections[key].outbox.pending_bytes() < bytes_max
 }
 
 fn may_cross(offer: &Offer<'_>, border: Border) -> bool {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Leaves;
-use super::gateways::forget_old_wrappings;
 use super::payloads::with_room;
 use super::session::{Session, Stage};
 use crate::auth::User;
@@ -16,7 +15,7 @@ use crate::engine::connections::Side;
 use crate::engine::context::Context;
 use crate::engine::parts::Parts;
 use crate::engine::routes::Routes;
-use crate::engine::servers::{end, log, shown};
+use crate::engine::servers::{end, forget_old_wrappings, log, shown};
 use crate::engine::{Edge, Level, NewConnection};
 use crate::interest::ConnKey;
 use crate::leaf::{HubGreeting, rules_of_hub};

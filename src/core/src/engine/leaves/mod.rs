@@ -13,14 +13,12 @@
 //! | `session.rs` | what both ends do when a connection is established, and when it ends |
 //! | `operations.rs` | the operations other than messages, and loops |
 //! | `announce.rs` | the interest that the other server learns |
-//! | `gateways.rs` | replies to the other clusters of a hub |
 //! | `payloads.rs` | limits for the size of messages |
 
 mod accept;
 mod announce;
 mod compression;
 mod dial;
-mod gateways;
 mod operations;
 mod payloads;
 mod session;
@@ -43,7 +41,6 @@ use crate::leaf::{Border, LeafConfig, Remote, outbound};
 use crate::permissions::{AccessLists, Permissions};
 use crate::time::Time;
 use announce::Announcer;
-pub(crate) use gateways::remember_wrapping;
 pub(crate) use payloads::fits_with_room;
 use session::{Identity, Session, Stage};
 
@@ -85,7 +82,7 @@ impl Leaves {
         if let Some(block) = &config.leaves {
             dialler.configure(&block.remotes, block.reconnect_delay, parts.cx.now);
         }
-        parts.interest.collect_for_leaves(config.cluster.is_some());
+        parts.interest.collect_offers(config.cluster.is_some());
         Box::new(Leaves {
             sessions: BTreeMap::new(),
             accepted: BTreeMap::new(),

@@ -59,7 +59,7 @@ pub(super) fn position(messages: u64, body_bytes: u64) -> u64 {
     body_bytes + messages * b"LMSG a 0\r\n\r\n".len() as u64
 }
 
-/// Adds a PING as a *mark* to the backlog of a leaf connection to a nats-server, if one is due.
+/// Adds a PING as a *mark* to the backlog of a nats-server outside of the cluster, if one is due.
 /// Marks begin long before the server lags, because it then reads the oldest part of its backlog.
 #[inline]
 pub(crate) fn mark_backlog(cx: &mut Context, connections: &mut Connections, key: ConnKey) {

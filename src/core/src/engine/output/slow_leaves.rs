@@ -7,12 +7,11 @@
 use std::time::Duration;
 
 use crate::accounts::AccountId;
-use crate::engine::connections::{FREE_BYTES, Notice, SLOW_SUBJECTS_MAX, Side};
+use crate::engine::connections::{FREE_BYTES, Notice, SLOW_SUBJECTS_MAX};
 use crate::engine::parts::Parts;
 use crate::engine::peers::Envelope;
 use crate::interest::ConnKey;
 use crate::permissions::Permissions;
-use crate::proto::route::Dialect;
 use crate::subject::tokens;
 
 /// Time between two repetitions of the notices, and between two looks for those that have expired.
@@ -36,14 +35,14 @@ pub(crate) fn name_slow_subject(parts: &mut Parts, key: ConnKey, message: &Envel
         && connections
             .wires()
             .get(route)
-            .is_some_and(|it| it.side == Side::Route && it.has_imports);
+            .is_some_and(|it| !it.side.is_leaf() && it.has_imports);
     if !is_from_gnatsd || !connections[key].is_reading(cx.now) {
         return;
     }
     let Some(wire) = connections
         .wires_mut()
         .get_mut(key)
-        .filter(|it| it.side != Side::Route)
+        .filter(|it| it.side.is_leaf())
     else {
         return;
     };
@@ -136,11 +135,10 @@ pub(super) fn check_notices(parts: &mut Parts, key: ConnKey) {
     let Some(wire) = parts.connections.wires_mut().get_mut(key) else {
         return;
     };
-    if wire.side == Side::Route {
+    if !wire.side.is_leaf() {
         wire.slow_subjects.expire(now);
-        let has_none = wire.slow_subjects.count() == 0;
-        wire.is_plain = has_none && wire.dialect == Dialect::Two;
-        if !has_none {
+        wire.choose_path();
+        if wire.slow_subjects.count() > 0 {
             parts.connections.schedule_timer(key, now + INTERVAL);
         }
     } else if wire.notices_due <= now {
@@ -150,7 +148,18 @@ pub(super) fn check_notices(parts: &mut Parts, key: ConnKey) {
     }
 }
 
-/// Handles a notice from the route `key`.
+/// Passes a notice on to the other clusters, whose publishers reach the slow receiver through this
+/// server.
+///
+/// # Cost
+/// Linear in the number of inbound gateways.
+pub(super) fn notify_gateways(parts: &mut Parts, line: &[u8]) {
+    for key in parts.connections.wires().holding_gateways().to_vec() {
+        parts.connections.send(&mut parts.cx, key, line);
+    }
+}
+
+/// Handles a notice from the route or the outbound gateway `key`.
 pub(crate) fn note_slow_subject(
     parts: &mut Parts,
     key: ConnKey,
@@ -166,6 +175,12 @@ pub(crate) fn note_slow_subject(
         wire.slow_subjects
             .note(account, [pattern, receiver], is_slow, parts.cx.now);
         check_notices(parts, key);
+    }
+    if parts.connections[key].peer.is_route() {
+        let name = parts.connections.wires().account_name(account);
+        let end: &[u8] = if is_slow { b"1\r\n" } else { b"0\r\n" };
+        let line = [b"+OK", name, pattern, receiver, end].join(&b' ');
+        notify_gateways(parts, &line);
     }
 }
 

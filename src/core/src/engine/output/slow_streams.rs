@@ -6,6 +6,7 @@
 
 use super::holds::notify;
 use super::resume_publishers;
+use super::slow_leaves::notify_gateways;
 
 use crate::engine::connections::{Lag, STREAM_PREFIX};
 use crate::engine::parts::Parts;
@@ -58,7 +59,8 @@ pub(crate) fn count_for_link(parts: &mut Parts, key: ConnKey, message: &Envelope
     }
 }
 
-/// Sends the notices of a hold to those `routes` that lead to a gnatsd and carry their accounts.
+/// Sends the notices of a hold to those `routes` that lead to a gnatsd and carry their accounts,
+/// and to the other clusters.
 ///
 /// # Cost
 /// Linear in the number of routes.
@@ -86,4 +88,5 @@ pub(crate) fn announce_hold<'a>(
             connections.send(cx, key, line.as_bytes());
         }
     }
+    notify_gateways(parts, line.as_bytes());
 }

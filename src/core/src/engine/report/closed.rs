@@ -191,7 +191,7 @@ impl ClosedConnections {
         if let Some((_, reason)) = snapshot.stop {
             self.counts[reason as usize] += 1;
         }
-        if self.len_max == 0 || snapshot.kind == PortKind::Route {
+        if self.len_max == 0 || matches!(snapshot.kind, PortKind::Route | PortKind::Gateway) {
             return;
         }
         if self.entries.len() >= self.len_max {

@@ -7,8 +7,9 @@ use crate::engine::connections::Connection;
 use crate::engine::parts::Parts;
 use crate::engine::refs::ConnRef;
 use crate::engine::snapshot::{
-    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, Drops, LeafSnapshot, OwnerTotals, Page,
-    RemoteSnapshot, RouteSnapshot, ShardStats, SubSnapshot, SubjectCount, Traffic,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, Drops, GatewaysSnapshot, LeafSnapshot,
+    OwnerTotals, Page, RemoteSnapshot, RouteSnapshot, ShardStats, SubSnapshot, SubjectCount,
+    Traffic,
 };
 use crate::engine::{Engine, SystemEvent};
 use crate::interest::ConnKey;
@@ -245,7 +246,9 @@ impl Engine {
         let members = self.routes.as_ref().map(|routes| routes.member_count());
         self.events.has_news(&self.parts.connections, members)
             || self.routes.as_ref().is_some_and(|it| {
-                it.has_wanted_accounts() || self.leaves.as_ref().is_some_and(|it| it.has_joined())
+                it.has_wanted_accounts()
+                    || self.leaves.as_ref().is_some_and(|it| it.has_joined())
+                    || self.gateways.as_ref().is_some_and(|it| it.has_joined())
             })
     }
 
@@ -258,8 +261,9 @@ impl Engine {
             .iter_mut()
             .flat_map(|it| it.take_wanted_accounts());
         events.extend(wanted.map(SystemEvent::WantedAccount));
-        let has_joined = self.leaves.as_mut().is_some_and(|it| it.take_joined());
-        events.extend(has_joined.then_some(SystemEvent::LeafJoined));
+        let has_joined = self.leaves.as_mut().is_some_and(|it| it.take_joined())
+            | self.gateways.as_mut().is_some_and(|it| it.take_joined());
+        events.extend(has_joined.then_some(SystemEvent::RemoteJoined));
         events
     }
 
@@ -407,6 +411,19 @@ impl Engine {
         self.leaves
             .as_ref()
             .map_or_else(Vec::new, |leaves| leaves.remotes(&self.parts, now))
+    }
+
+    /// Returns the other clusters, and the connections with them.
+    ///
+    /// # Cost
+    /// Linear in their number, and `with_accounts` in that of their subscriptions.
+    pub fn gateways(&self, with_accounts: bool, now: Time) -> GatewaysSnapshot {
+        let parts = &self.parts;
+        let of = |key| snapshot(&parts.connections[key], &parts.interest, 0);
+        let gateways = self.gateways.as_ref();
+        gateways.map_or_else(Default::default, |it| {
+            it.snapshot(parts, with_accounts, now, of)
+        })
     }
 
     /// Returns the connections to other servers that have dropped messages last.

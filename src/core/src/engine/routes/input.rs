@@ -5,13 +5,13 @@ use super::session::Stage;
 use crate::accounts::AccountId;
 use crate::client::CloseReason;
 use crate::engine::context::Context;
-use crate::engine::deliver::{Blocked, Deliveries, Outcome};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Passage};
 use crate::engine::output::{note_receipt, note_slow_subject, resume_publishers};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::servers::{
     LIMITS_BEFORE_LOGIN, Learner, Sender, Wanted, add_interest, deliver_message, has_line_break,
-    ignore_message, remove_interest, route_limits, trace,
+    has_wrapping, ignore_message, remove_interest, route_limits, trace,
 };
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
@@ -46,6 +46,7 @@ impl Routes {
             .then(|| self.find_account(&parts.cx.config.accounts, key, b""))
             .flatten();
         let (limits, mut at) = (route_limits(&parts.cx.config.limits), 0);
+        let has_gateways = parts.cx.config.gateway.is_some();
         while let Some((routed, len)) = parse_routed(&input[at..], is_pinned, &limits) {
             let account = match routed.account() {
                 GLOBAL_ACCOUNT => Some(AccountId::DEFAULT),
@@ -55,8 +56,11 @@ impl Routes {
             let Some(account) = account else {
                 break;
             };
-            let op = &input[at..at + len];
-            match self.handle_message(deliveries, parts, edge, (key, account, None), &routed, op) {
+            if has_gateways && has_wrapping(&routed) {
+                break;
+            }
+            let (op, sender) = (&input[at..at + len], self.sender(key, account, None));
+            match self.handle_message(deliveries, parts, edge, sender, &routed, op) {
                 Ok(Outcome::Plain) if !parts.cx.quota.is_spent(edge) => at += len,
                 Ok(_) => return Ok(at + len),
                 Err(blocked) if at == 0 => return Err(blocked),
@@ -66,25 +70,45 @@ impl Routes {
         Ok(at)
     }
 
-    /// Delivers a message of a route. `op` is the whole operation.
     #[inline(always)]
-    fn handle_message(
-        &mut self,
-        deliveries: &mut Deliveries,
-        parts: &mut Parts,
-        edge: &mut impl Edge,
-        (key, account, late_fence): (ConnKey, AccountId, Option<u32>),
-        routed: &RoutedMessage<'_>,
-        op: &[u8],
-    ) -> Result<Outcome, Blocked> {
-        let sender = Sender {
+    fn sender(&self, key: ConnKey, account: AccountId, late_fence: Option<u32>) -> Sender<'static> {
+        Sender {
             key,
             account,
             is_counted: !self.names.is_system(account),
             late_fence,
+            passage: Passage::NONE,
+        }
+    }
+
+    /// Returns the sender of a message, if its route is registered and its account is known.
+    pub(crate) fn sender_of(
+        &mut self,
+        parts: &Parts,
+        key: ConnKey,
+        routed: &RoutedMessage<'_>,
+    ) -> Option<Sender<'static>> {
+        let session = self.session(key);
+        let late_fence = session.late_marks.oldest();
+        (session.stage == Stage::Registered).then_some(())?;
+        let account = self.find_account(&parts.cx.config.accounts, key, routed.account())?;
+        Some(self.sender(key, account, late_fence))
+    }
+
+    /// Delivers a message of a route. `op` is the whole operation.
+    #[inline(always)]
+    pub(crate) fn handle_message(
+        &mut self,
+        deliveries: &mut Deliveries,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        sender: Sender<'_>,
+        routed: &RoutedMessage<'_>,
+        op: &[u8],
+    ) -> Result<Outcome, Blocked> {
+        let is_allowed = |cx: &Context| {
+            may_import(cx, routed) || self.replies.matches(sender.account, routed.subject)
         };
-        let is_allowed =
-            |cx: &Context| may_import(cx, routed) || self.replies.matches(account, routed.subject);
         let owners = (&mut self.relay, deliveries);
         deliver_message(owners, parts, edge, sender, (routed, op), is_allowed)
     }
@@ -163,15 +187,12 @@ impl Routes {
             RouteOp::Message(ref routed) if has_line_break(routed) => {
                 ignore_message(parts, key, routed)
             }
-            RouteOp::Message(ref routed) => {
-                match self.find_account(&cx.config.accounts, key, routed.account()) {
-                    Some(account) => {
-                        let from = (key, account, self.session(key).late_marks.oldest());
-                        self.handle_message(deliveries, parts, edge, from, routed, bytes)?;
-                    }
-                    None => cx.quota.charge(bytes.len()),
+            RouteOp::Message(ref routed) => match self.sender_of(parts, key, routed) {
+                Some(sender) => {
+                    self.handle_message(deliveries, parts, edge, sender, routed, bytes)?;
                 }
-            }
+                None => parts.cx.quota.charge(bytes.len()),
+            },
             _ => self.change_interest(parts, edge, key, op)?,
         }
         parts.cx.charge_interest(&mut parts.interest);

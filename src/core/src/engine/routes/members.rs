@@ -274,6 +274,7 @@ impl Routes {
             }
         }
         let (members, now) = (&mut self.members, parts.cx.now);
+        view.clusters.clone_from(&self.for_gateways.clusters);
         view.is_superseded = members.is_superseded;
         members.refusals.retain(|_, it| now < it.at + REPORT_MAX);
         let recent = members

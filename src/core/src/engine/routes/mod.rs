@@ -19,6 +19,7 @@
 //! - `probe.rs` finds dead routes, and holds duplicates meanwhile.
 //! - `dials.rs` handles failed attempts and the end of a route.
 //! - `reload.rs` applies changed options to the routes.
+//! - `gateways.rs` has what the members tell each other about gateways.
 //! - `members.rs`, `channels.rs` and `fences.rs` serve the streams of a member.
 //! - The [`Mesh`] decides which routes there are.
 
@@ -26,6 +27,7 @@ mod accounts;
 mod channels;
 mod dials;
 mod fences;
+mod gateways;
 mod input;
 mod late_marks;
 mod members;
@@ -53,6 +55,7 @@ use crate::time::Time;
 use accounts::{import_permissions, mesh_config};
 use channels::Channels;
 use fences::Fences;
+use gateways::ForGateways;
 use members::Members;
 use session::{Session, Stage};
 
@@ -91,6 +94,7 @@ pub(crate) struct Routes {
     unknown: UnknownAccounts,
     /// Accounts that other servers have announced, and that the resolver should load.
     wanted_accounts: Vec<Box<str>>,
+    for_gateways: ForGateways,
     relay: Relay,
     members: Members,
     channels: Channels,
@@ -138,6 +142,7 @@ impl Routes {
             replies: Replies::new(&config.accounts, import_permissions(config)),
             unknown: UnknownAccounts::default(),
             wanted_accounts: Vec::new(),
+            for_gateways: ForGateways::default(),
             relay: Relay::default(),
             members: Members::default(),
             channels: Channels::default(),
@@ -275,6 +280,7 @@ impl Routes {
             }
         }
         if std::mem::take(&mut self.are_urls_changed) {
+            self.for_gateways.has_new_members = parts.cx.config.gateway.is_some();
             let urls = self.mesh.client_urls();
             if urls != self.client_urls {
                 edge.announce_client_urls(&urls);

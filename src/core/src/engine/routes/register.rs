@@ -36,6 +36,9 @@ impl Routes {
             Ok(info) => info,
             Err(error) => return parts.connections.refuse_json(&mut parts.cx, key, &error),
         };
+        if info.gateway_cmd != 0 {
+            return self.note_cluster_report(parts, key, json);
+        }
         self.mark_members_changed();
         let stage = self.session(key).stage;
         match stage {

@@ -3,13 +3,14 @@
 
 use crate::accounts::AccountId;
 use crate::engine::context::Context;
-use crate::engine::deliver::{Blocked, Deliveries, Outcome, Relay, Relayed, Traces};
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Passage, Relay, Relayed, Traces};
 use crate::engine::imports::{is_special, measured_shard, reply_shard};
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, FullLane, Needs};
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
+use crate::gateway::Wrapped;
 use crate::interest::ConnKey;
 use crate::proto::route::RoutedMessage;
 use crate::proto::trace::{is_only_traced, is_traced};
@@ -19,13 +20,14 @@ use crate::subject::is_service_reply;
 
 /// The connection that has brought a message, and what it says about that.
 #[derive(Clone, Copy)]
-pub(crate) struct Sender {
+pub(crate) struct Sender<'a> {
     pub(crate) key: ConnKey,
     pub(crate) account: AccountId,
     /// Whether the counters include the message.
     pub(crate) is_counted: bool,
     /// The oldest fence for which the route of the message is late.
     pub(crate) late_fence: Option<u32>,
+    pub(crate) passage: Passage<'a>,
 }
 
 /// Delivers a message of another server that names its account, if that `is_allowed`. `op` is the
@@ -38,7 +40,7 @@ pub(crate) fn deliver_message(
     (relay, deliveries): (&mut Relay, &mut Deliveries),
     parts: &mut Parts,
     edge: &mut impl Edge,
-    sender: Sender,
+    sender: Sender<'_>,
     (routed, op): (&RoutedMessage<'_>, &[u8]),
     is_allowed: impl FnOnce(&Context) -> bool,
 ) -> Result<Outcome, Blocked> {
@@ -77,7 +79,8 @@ pub(crate) fn deliver_message(
         routed,
         op,
         is_imported,
-        is_for_all_groups: false,
+        is_for_all_groups: sender.passage.is_unwrapped,
+        passage: sender.passage,
         late_fence: sender.late_fence,
         requester,
         trace,
@@ -87,6 +90,12 @@ pub(crate) fn deliver_message(
         deliveries.traces().end(parts, edge, trace);
         Outcome::Settled
     }))
+}
+
+/// Returns whether the subject or the reply subject of a message is wrapped.
+#[inline(always)]
+pub(crate) fn has_wrapping(routed: &RoutedMessage<'_>) -> bool {
+    Wrapped::parse(routed.subject).is_some() || routed.reply.and_then(Wrapped::parse).is_some()
 }
 
 /// Returns whether a message has passed a service import. A Go server marks nothing, but only an

@@ -6,6 +6,7 @@
 //! | `unknown.rs` | remembers that in accounts which this server lacks |
 //! | `names.rs` | the names of accounts in the lines of other servers |
 //! | `replies.rs` | the interest of this server in the replies to imported requests |
+//! | `wrappings.rs` | lets replies leave before the interest in them has arrived |
 //! | `messages.rs` | hands the messages of other servers to the delivery pipeline |
 
 mod interest;
@@ -13,6 +14,7 @@ mod messages;
 mod names;
 mod replies;
 mod unknown;
+mod wrappings;
 
 use std::time::Duration;
 
@@ -28,14 +30,17 @@ use crate::time::Time;
 pub(crate) use interest::{
     Wanted, add_interest, count_system, remove_account, remove_interest, set_weight,
 };
-pub(crate) use messages::{Sender, deliver_message, has_line_break, ignore_message};
+pub(crate) use messages::{Sender, deliver_message, has_line_break, has_wrapping, ignore_message};
 pub(crate) use names::Names;
 pub(crate) use replies::{Replies, all_ids};
 pub(crate) use unknown::{Learner, UnknownAccounts, recall_interest};
+pub(crate) use wrappings::{forget_old_wrappings, remember_wrapping, takes_wrapping};
 
 /// Maximum number of pending bytes to queue on a new route when announcing existing subscriptions.
 /// The remaining subscriptions follow as the data is sent.
 pub(crate) const ANNOUNCED_AHEAD_BYTES: usize = 64 * 1024;
+/// Pending bytes up to which a new connection gets older interest without waiting for its socket.
+const OLDER_BYTES_MAX: usize = 16 << 20;
 /// How long a peer may leave a PING unanswered and send nothing, until monitoring calls it silent.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Maximum length in bytes of a text of another server that is kept for logs and pages.
@@ -78,6 +83,19 @@ pub(crate) fn log(parts: &mut Parts, level: Level, key: ConnKey, text: std::fmt:
 pub(crate) fn is_silent(parts: &Parts, key: ConnKey, now: Time) -> bool {
     let connection = &parts.connections[key];
     !connection.shows_life(now) && connection.ping.is_overdue(now, SILENCE_MAX)
+}
+
+/// Returns whether a connection takes older interest now. Messages must not crowd that out, so it
+/// is also enough that the socket has just accepted data.
+pub(crate) fn has_room_for_interest(parts: &Parts, key: ConnKey) -> bool {
+    let connection = &parts.connections[key];
+    connection.is_open() && (!connection.is_blocked || has_little_pending(parts, key))
+}
+
+/// Returns whether a connection takes older interest without waiting for its socket.
+pub(crate) fn has_little_pending(parts: &Parts, key: ConnKey) -> bool {
+    let bytes_max = OLDER_BYTES_MAX.min(parts.cx.config.limits.pending_bytes_max / 4);
+    parts.connections[key].outbox.pending_bytes() < bytes_max
 }
 
 /// Returns the printable start of a text of another server.

@@ -69,6 +69,12 @@ pub struct RouteInfo {
     /// Address at which the server accepts leaf nodes. nats-server ignores a list of several.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leafnode_urls: Vec<String>,
+    /// Address at which the server accepts gateways, or an empty string.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub gateway_url: String,
+    /// Kind of an INFO about another cluster, or 0 for one about a member.
+    #[serde(skip_serializing)]
+    pub gateway_cmd: u8,
     /// Whether the server is in lame duck mode and will stop soon.
     #[serde(skip_serializing_if = "is_false")]
     pub ldm: bool,

@@ -1,20 +1,23 @@
 //! Decides which other servers get a message.
 //!
-//! | message of | routes | accepted leaves | hubs |
-//! | --- | --- | --- | --- |
-//! | a client, or an accepted leaf | yes | yes | yes |
-//! | a hub | no: each member gets its own copy | yes | yes |
-//! | a route | only if [passed on](super::passing) | yes | only replies of imports |
+//! | message of | routes | accepted leaves | hubs | other clusters |
+//! | --- | --- | --- | --- | --- |
+//! | a client, or an accepted leaf | yes | yes | yes | yes |
+//! | a hub | no: each member gets its own copy | yes | yes | no |
+//! | a route | only if [passed on](super::passing) | yes | only replies of imports | no |
+//! | another cluster | yes | yes | only replies of imports | no |
 //!
 //! No message returns to its connection, or to the cluster of leaves that it has come from. In a
-//! queue group, the clients of this cluster come before those behind leaf connections.
+//! queue group, the clients of this cluster come before those behind leaf connections. The other
+//! cluster with the shortest round trip comes last.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::Receiver;
 use crate::engine::connections::{Connections, Side, Wire};
 use crate::engine::deliver::groups::{Among, DRAWS_MAX, Member, choose_member};
-use crate::engine::deliver::{Fanout, Reach};
+use crate::engine::deliver::{Fanout, Passage, Reach};
 use crate::engine::peers::Envelope;
 use crate::interest::{ConnKey, Group, Subs, Target, is_behind_leaf, origin_in};
 use crate::meter::{CHOICE_WORK, SKIP_WORK};
@@ -27,6 +30,7 @@ use crate::subject::is_service_reply;
 struct Ways<'a> {
     to_routes: bool,
     to_hubs: bool,
+    to_gateways: bool,
     /// Leaf connection that has sent the message.
     sender: Option<ConnKey>,
     /// Whether a service import has made a new message from that of `sender`.
@@ -40,6 +44,7 @@ impl Ways<'_> {
     const ALL: Ways<'static> = Ways {
         to_routes: true,
         to_hubs: true,
+        to_gateways: true,
         sender: None,
         is_imported: false,
         origin: b"",
@@ -65,6 +70,8 @@ impl Ways<'_> {
                         || self.is_imported
                         || self.origin != origin_in(subs[target.sub].sid()))
             }
+            Side::Outbound => self.to_gateways && connections[target.conn].is_open(),
+            Side::Inbound => false,
             Side::Hub if !self.to_hubs => false,
             Side::Leaf | Side::Hub => {
                 let is_same = *self.origin == *wire.origin;
@@ -94,13 +101,25 @@ impl<'a> Fanout<'a> {
         let of_route = Ways {
             to_routes: !is_relayed,
             to_hubs: is_service_reply(message.subject),
+            to_gateways: false,
             ..Ways::ALL
         };
         let sender = self.connections.find(message.origin.conn);
         match sender.and_then(|_| self.connections.wires().get(key)) {
-            Some(wire) if wire.side != Side::Route => {
+            Some(wire) if wire.side == Side::Inbound && (is_relayed || is_forwarded) => {
+                let to_routes = true;
+                (
+                    Ways {
+                        to_routes,
+                        ..of_route
+                    },
+                    None,
+                )
+            }
+            Some(wire) if wire.side.is_leaf() => {
                 let ways = Ways {
                     to_routes: wire.side == Side::Leaf,
+                    to_gateways: wire.side == Side::Leaf,
                     sender: Some(key),
                     is_imported: message.is_imported,
                     ..Ways::ALL
@@ -125,7 +144,7 @@ impl<'a> Fanout<'a> {
     ) -> Option<u16> {
         let on_routes = group.members.len() - group.leaf_members as usize;
         let may_leave = on_routes > 0
-            && self.connections.wires().has_leaves()
+            && self.connections.wires().has_remotes()
             && self.ways(message).0.to_routes;
         let rng = &mut self.scratch.rng;
         if may_leave && rng.below(on_routes + group.remote_weight as usize) < on_routes {
@@ -144,12 +163,19 @@ impl<'a> Fanout<'a> {
 
     /// Lists the connections and the members of queue groups that receive a message.
     #[inline(always)]
-    pub(super) fn choose_servers(&mut self, message: &Envelope<'_>, routed_origin: &[u8]) {
+    pub(super) fn choose_servers(&mut self, message: &Envelope<'_>, passage: &Passage<'_>) {
         let set = self.set;
         let (ways, origin) = self.ways(message);
-        let ways = Ways {
-            origin: origin.as_deref().unwrap_or(routed_origin),
-            ..ways
+        let ways = match passage.is_unwrapped {
+            // The replies of imports have no subscribers but the server that has named them.
+            true => Ways {
+                to_gateways: !is_service_reply(message.subject),
+                ..Ways::ALL
+            },
+            false => Ways {
+                origin: origin.as_deref().unwrap_or(passage.origin),
+                ..ways
+            },
         };
         self.scratch.servers.receivers.clear();
         self.scratch.servers.served = 0;
@@ -267,7 +293,7 @@ impl<'a> Fanout<'a> {
                     && self.connections[member.conn].outbox.pending_bytes() <= pending_max
                     && ways
                         .wire_to(member, self.connections, self.subs)
-                        .is_some_and(&takes)
+                        .is_some_and(|it| it.side != Side::Outbound && takes(it))
             };
             for _ in 0..DRAWS_MAX.min(members.len()) {
                 let member = &members[self.scratch.rng.below(members.len())];
@@ -282,6 +308,28 @@ impl<'a> Fanout<'a> {
                 return fitting.nth(self.scratch.rng.below(count));
             }
         }
-        None
+        self.nearest_cluster(group, ways, takes)
+    }
+
+    /// Returns the member in the other cluster with the shortest round trip. One that lags is the
+    /// last choice.
+    ///
+    /// # Cost
+    /// The search is charged.
+    fn nearest_cluster(
+        &mut self,
+        group: &'a Group,
+        ways: Ways<'_>,
+        takes: impl Fn(&Wire) -> bool,
+    ) -> Option<&'a Target> {
+        let fitting = group.members.walk(&mut self.meter).iter().filter(|member| {
+            let wire = ways.wire_to(member, self.connections, self.subs);
+            wire.is_some_and(|it| it.side == Side::Outbound && takes(it))
+        });
+        fitting.min_by_key(|member| {
+            let connection = &self.connections[member.conn];
+            let lags = connection.outbox.pending_bytes() > self.pending_bytes_max / 2;
+            (lags, connection.ping.rtt().unwrap_or(Duration::MAX))
+        })
     }
 }

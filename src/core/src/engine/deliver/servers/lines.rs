@@ -1,13 +1,12 @@
 //! Writes a message to the outbox of another server.
 //!
-//! A leaf connection or a route of dialect two gets a message once, with the names of the queue
-//! groups for which one of its members was chosen. A route of dialect one gets it once for its
-//! subscriptions outside queue groups, and once more for each chosen member.
+//! A server gets a message once, with the names of the queue groups for which one of its members
+//! was chosen. Only a route of dialect one gets it once for its subscriptions outside queue groups,
+//! and once more for each chosen member.
 
 use super::Receiver;
 use super::passing::via_of;
 use crate::engine::Limits;
-use crate::engine::connections::Side;
 use crate::engine::deliver::Fanout;
 use crate::engine::peers::{Envelope, TraceId};
 use crate::interest::ConnKey;
@@ -25,7 +24,7 @@ struct Form {
     /// Whether the line has a size of the headers even if there are none.
     has_both_sizes: bool,
     is_counted: bool,
-    /// Largest body in bytes that a leaf connection takes. `None` for a route.
+    /// Largest body in bytes that a leaf connection takes. `None` for other servers.
     body_bytes_max: Option<usize>,
 }
 
@@ -146,12 +145,12 @@ impl Fanout<'_> {
             has_headers: message.headers_len > 0 && wire.has_headers,
             has_both_sizes: origin.is_some(),
             is_counted: !wires.is_uncounted(wire, message.account),
-            body_bytes_max: (wire.side != Side::Route).then_some(wire.body_bytes_max),
+            body_bytes_max: wire.side.is_leaf().then_some(wire.body_bytes_max),
         };
         if !wire.is_plain && !IS_COUNTED {
             return match wire.dialect {
                 Dialect::One => self.send_to_each(receivers, message, form),
-                Dialect::Two if wire.side == Side::Route => {
+                Dialect::Two if !wire.side.is_leaf() => {
                     self.send_with_slow_subjects(receivers, message, origin)
                 }
                 Dialect::Two => self.send_with_replies(receivers, message, form),
@@ -186,7 +185,8 @@ impl Fanout<'_> {
         self.finish_line(key, receivers, message, form);
     }
 
-    /// Sends a message on a route that has slow subjects. The route lags for their publishers.
+    /// Sends a message on a route or a gateway that has slow or wrapped subjects. It lags for the
+    /// publishers of the slow ones.
     #[cold]
     fn send_with_slow_subjects(
         &mut self,
@@ -194,8 +194,18 @@ impl Fanout<'_> {
         message: &Envelope<'_>,
         origin: Option<&[u8]>,
     ) {
-        self.send_inlined::<true>(receivers, message, origin);
         let key = receivers[0].target.conn;
+        let wire = self.connections.wires().get(key);
+        let wrapped = wire.and_then(|it| it.wrapped.get(message.account, message.subject));
+        let subject = wrapped.as_deref().unwrap_or(message.subject);
+        self.send_inlined::<true>(
+            receivers,
+            &Envelope {
+                subject,
+                ..*message
+            },
+            origin,
+        );
         let pending = self.connections[key].outbox.pending_bytes();
         if let Some(wire) = self.connections.wires_mut().get_mut(key) {
             self.meter
@@ -228,7 +238,8 @@ impl Fanout<'_> {
             write::via(line, via);
         }
         line.extend_from_slice(if form.has_headers { b"HMSG " } else { b"LMSG " });
-        push_word(line, wire.wrapped.get(subject).unwrap_or(subject));
+        let wrapped = wire.wrapped.get(self.connections[key].account(), subject);
+        push_word(line, wrapped.as_deref().unwrap_or(subject));
         self.finish_line(key, receivers, message, form);
         if self.connections[key].has_permissions() {
             self.watch(receivers[0].target.sub);

@@ -1,5 +1,5 @@
-//! The copy stage of the pipeline on the shard for servers, whose receivers are routes and leaf
-//! connections.
+//! The copy stage of the pipeline on the shard for servers, whose receivers are routes, leaf
+//! connections and gateways.
 //!
 //! `choose.rs` first lists the connections that get a message, and the chosen members of its queue
 //! groups. `lines.rs` then writes one copy for each connection, which can take several turns.
@@ -11,12 +11,16 @@ mod passing;
 use std::mem;
 use std::rc::Rc;
 
-use super::Fanout;
+use super::{Fanout, Passage};
+use crate::engine::connections::Side;
 use crate::engine::peers::Envelope;
 use crate::engine::refs::ConnRef;
 use crate::interest::{MatchSet, StillReceives, Target};
 use crate::proto::Run;
 pub(super) use passing::Passing;
+
+/// Largest capacity in bytes of the buffer for a wrapped tail that is kept for the next message.
+const TAIL_BYTES_KEPT: usize = 256 * 1024;
 
 /// Subscription of another server that receives the current message.
 #[derive(Clone, Copy, Debug)]
@@ -56,31 +60,54 @@ pub(super) struct Chosen {
     served: usize,
     /// Cluster of the leaf that has sent the message, if routes must learn it.
     origin: Option<Rc<[u8]>>,
+    /// Tail of the message with a wrapped reply subject, or nothing if no receiver needs that.
+    wrapped_tail: Vec<u8>,
+    /// Whether routes get that tail, too, and not only gateways.
+    wraps_for_routes: bool,
+}
+
+impl Chosen {
+    /// Returns `message` as a server on this `side` must get it.
+    fn form_for<'a>(&'a self, side: Option<Side>, message: &Envelope<'a>) -> Envelope<'a> {
+        let is_wrapped = !self.wrapped_tail.is_empty()
+            && (side == Some(Side::Outbound) || side == Some(Side::Route) && self.wraps_for_routes);
+        Envelope {
+            tail: if is_wrapped {
+                &self.wrapped_tail
+            } else {
+                message.tail
+            },
+            ..*message
+        }
+    }
 }
 
 impl Fanout<'_> {
-    /// Copies `message`, or the `run` that it begins, to other servers. `routed_origin` is the
-    /// cluster of leaves that a route has named. Returns `false` if the step has stopped before the
-    /// last server, which a run never does.
+    /// Copies `message`, or the `run` that it begins, to other servers. Returns `false` if the
+    /// step has stopped before the last server, which a run never does.
     #[inline(never)]
     pub(super) fn copy_to_servers(
         &mut self,
         message: &Envelope<'_>,
         run: Option<&Run<'_>>,
-        routed_origin: &[u8],
+        passage: &Passage<'_>,
     ) -> bool {
-        self.choose_servers(message, routed_origin);
+        self.choose_servers(message, passage);
         if self.scratch.servers.receivers.is_empty() {
             return true;
         }
         if !message.groups.is_empty() {
             self.scratch.passing.remember(message);
         }
+        let is_wrapped =
+            !self.connections.wires().wrapping.is_empty() && self.wrap(message, passage);
         let Some(run) = run else {
             let chosen = &self.scratch.servers;
-            if let (&[only], None, false) =
-                (&chosen.receivers[..], &chosen.origin, message.is_special)
-            {
+            if let (&[only], None, false) = (
+                &chosen.receivers[..],
+                &chosen.origin,
+                message.is_special | is_wrapped,
+            ) {
                 self.send_to_one(only, message);
                 return true;
             }
@@ -93,10 +120,49 @@ impl Fanout<'_> {
             .receivers
             .chunk_by(|a, b| a.target.conn == b.target.conn)
         {
-            self.send_run(receivers, message, run);
+            if is_wrapped {
+                // The messages of a run with a reply subject are equal.
+                let message = chosen.form_for(self.side_of(receivers), message);
+                (0..run.count()).for_each(|_| self.send(receivers, &message, None));
+            } else {
+                self.send_run(receivers, message, run);
+            }
         }
         self.scratch.servers = chosen;
         true
+    }
+
+    fn side_of(&self, receivers: &[Receiver]) -> Option<Side> {
+        let wire = self.connections.wires().get(receivers[0].target.conn);
+        wire.map(|it| it.side)
+    }
+
+    /// Prepares the tail with a wrapped reply subject, and returns whether a receiver needs it.
+    ///
+    /// # Cost
+    /// Linear in the receivers and in the tail, whose copy for one of them is charged.
+    #[inline(never)]
+    fn wrap(&mut self, message: &Envelope<'_>, passage: &Passage<'_>) -> bool {
+        let (wires, chosen) = (self.connections.wires(), &mut self.scratch.servers);
+        chosen.wrapped_tail.clear();
+        chosen.wraps_for_routes = !passage.wrapping.is_empty();
+        let wrapping = match passage.wrapping {
+            b"" if wires.wraps(message.account, self.cx.now) => &wires.wrapping,
+            b"" => return false,
+            wrapping => wrapping,
+        };
+        let mut sides = chosen
+            .receivers
+            .iter()
+            .filter_map(|it| wires.get(it.target.conn));
+        let is_needed = message.line().reply.is_some()
+            && (chosen.wraps_for_routes || sides.any(|it| it.side == Side::Outbound));
+        if is_needed {
+            chosen.wrapped_tail.shrink_to(TAIL_BYTES_KEPT);
+            chosen.wrapped_tail.extend_from_slice(wrapping);
+            chosen.wrapped_tail.extend_from_slice(message.tail);
+        }
+        is_needed
     }
 
     /// Copies `message` to the chosen servers that have not got it yet. A held delivery passes the
@@ -114,7 +180,11 @@ impl Fanout<'_> {
         let mut chosen = mem::take(&mut self.scratch.servers);
         let rest = &chosen.receivers[chosen.served..];
         for receivers in rest.chunk_by(|a, b| a.copy_key(set) == b.copy_key(set)) {
-            let origin = chosen.origin.as_deref();
+            let (origin, wrapped) = (chosen.origin.as_deref(), !chosen.wrapped_tail.is_empty());
+            let message = match wrapped {
+                true => &chosen.form_for(self.side_of(receivers), message),
+                false => message,
+            };
             match guard {
                 None => self.send(receivers, message, origin),
                 Some(guard) => self.send_late(receivers, message, origin, guard),

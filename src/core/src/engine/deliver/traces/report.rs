@@ -39,6 +39,7 @@ pub(super) fn event_of_connection(parts: &Parts, kind: &str, key: ConnKey) -> Va
     let number = match connection.peer.protocol() {
         Protocol::Client | Protocol::Mqtt => 0,
         Protocol::Route => 1,
+        Protocol::Gateway => 2,
         Protocol::Leaf => 4,
     };
     let name = match parts.connections.wires().get(key) {
