@@ -113,6 +113,8 @@ impl Store {
                 unique_tag: own.unique_tag.clone(),
                 max_ha_assets: own.max_ha_assets,
                 has_resolver: prepared.options.resolver.is_some(),
+                has_routes: !it.routes.is_empty(),
+                has_gateways: prepared.options.gateway.is_some(),
                 permissions: it.permissions.clone(),
             }),
             site: Site {

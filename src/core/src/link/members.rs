@@ -131,8 +131,6 @@ pub enum Presence {
     Away,
     /// It is connected, and none of its servers takes them.
     WithoutStreams,
-    /// It takes them, and the connected server is a gnatsd.
+    /// It is connected, and takes them.
     WithStreams,
-    /// It takes them, and the connected server is a nats-server.
-    WithGoStreams,
 }

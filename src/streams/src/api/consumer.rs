@@ -41,8 +41,12 @@ const BASE_KEY: &str = "_nats.origin.base";
 /// Key in the metadata for the place of a source or mirror.
 const PLACE_KEY: &str = "_nats.copy.place";
 
-/// Key in the metadata for the number and the name of a copy in the catalogue of its origin.
+/// Key in the metadata for the number and the name of a copy in the catalogue.
 const ENTRY_KEY: &str = "_nats.copy.entry";
+
+/// Key in the metadata for the cluster whose catalogue has that number, if there can be several.
+const CLUSTER_KEY: &str = "_nats.copy.cluster";
+
 /// End of the place of a copy in memory.
 const IN_MEMORY: &str = "-memory";
 
@@ -199,7 +203,7 @@ impl ConsumerConfig {
         (self.sourcing && self.mem_storage) || self.copy_entry().is_some()
     }
 
-    /// Names a mirror or source that is in the cluster and the account of its origin.
+    /// Names a mirror or source that is in a cluster, and in the account of its origin.
     pub(crate) fn set_copy_entry(&mut self, number: u64, name: &str) {
         self.metadata
             .insert(ENTRY_KEY.into(), format!("{number} {name}"));
@@ -213,6 +217,15 @@ impl ConsumerConfig {
             .filter(|_| self.sourcing)?
             .split_once(' ')?;
         Some((number.parse().ok()?, name))
+    }
+
+    /// Names the cluster of the [copy](Self::set_copy_entry), if that has gateways.
+    pub(crate) fn set_copy_cluster(&mut self, name: &str) {
+        self.metadata.insert(CLUSTER_KEY.into(), name.to_owned());
+    }
+
+    pub(crate) fn copy_cluster(&self) -> Option<&String> {
+        self.metadata.get(CLUSTER_KEY)
     }
 
     /// Lets the consumer begin at a sequence.

@@ -190,6 +190,20 @@ impl Request {
         }
     }
 
+    /// Returns the name of the stream that the request is about.
+    pub(crate) fn stream(&self) -> Option<&str> {
+        match self {
+            Self::StreamCreate(it) | Self::StreamUpdate(it) => Some(&it.config.name),
+            Self::StreamRestore(it) => Some(&it.config.name),
+            Self::StreamDelete(name)
+            | Self::StreamAccept(name)
+            | Self::Stream(name, _)
+            | Self::RemoveReplica(name, _) => Some(name),
+            Self::StepDown(it) => it.stream.as_deref(),
+            _ => None,
+        }
+    }
+
     fn parse_body(subject: &[u8], body: Body) -> Parsed<Request> {
         let subject = str::from_utf8(subject).unwrap_or_default();
         let tokens: Vec<&str> = subject.splitn(5, '.').collect();

@@ -1,5 +1,6 @@
 //! The items of the catalogue. Each is the JSON of one message in its hidden stream.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
@@ -7,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::{Storage, StreamConfig};
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{Member, Nanos};
+use crate::services::ForeignEntry;
 
 /// Where a stream is in its life. It never goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -230,6 +232,17 @@ impl Entry {
         config
     }
 
+    /// Returns what other clusters know of this stream in its `cluster`.
+    pub(super) fn as_foreign(&self, cluster: &str) -> ForeignEntry {
+        ForeignEntry {
+            cluster: cluster.to_owned(),
+            account: self.account.clone(),
+            number: self.number,
+            stamp: self.id.wrapping_add(self.revision),
+            config: self.config.clone(),
+        }
+    }
+
     pub(crate) fn definition(&self) -> StreamDefinition {
         StreamDefinition {
             account: self.account.clone(),
@@ -268,6 +281,9 @@ pub(crate) struct Profile {
     /// Whether its version can read [`Item::Consumer`].
     #[serde(default)]
     pub(crate) knows_deposits: bool,
+    /// Whether its version can read [`Item::Cluster`] and [`Item::Foreign`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) knows_clusters: bool,
     /// The *stop record* of a process that ends in order, sorted by the streams. Until the next
     /// process has replaced this profile, the member neither votes for these streams nor serves
     /// one without a group.
@@ -284,6 +300,34 @@ pub(crate) struct LogEnd {
     pub(crate) index: u64,
 }
 
+/// Another cluster in the catalogue.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ClusterProfile {
+    pub(crate) name: String,
+    /// The tags of each of its members. A cluster that stores no streams has none.
+    pub(crate) members: BTreeMap<Member, Vec<String>>,
+    /// The highest number of a stream that it has reported. It has reserved all earlier ones here.
+    pub(crate) horizon: u64,
+}
+
+/// The cluster, the account and the name of a foreign entry.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ForeignKey {
+    pub(crate) cluster: String,
+    pub(crate) account: String,
+    pub(crate) name: String,
+}
+
+impl ForeignKey {
+    pub(super) fn of(entry: &ForeignEntry) -> Self {
+        Self {
+            cluster: entry.cluster.clone(),
+            account: entry.account.clone(),
+            name: entry.config.name.clone(),
+        }
+    }
+}
+
 /// The content of a message.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Item {
@@ -293,6 +337,8 @@ pub(super) enum Item {
     Rescued(u64),
     /// The id of a stream that [has a deposit](Entry::has_deposit), and a consumer's name and JSON.
     Consumer(u64, Rc<str>, Rc<str>),
+    Cluster(ClusterProfile),
+    Foreign(Rc<ForeignEntry>),
 }
 
 /// What an item is about. The catalogue has one message for each key.
@@ -301,8 +347,10 @@ pub(super) enum Key {
     Stream(u64),
     Member(Member),
     Rescued,
-    /// These keys sort last.
+    /// No check of a change depends on this and the following keys.
     Consumer(u64, Rc<str>),
+    Cluster(String),
+    Foreign(ForeignKey),
 }
 
 impl Item {
@@ -312,6 +360,8 @@ impl Item {
             Self::Rescued(_) => Key::Rescued,
             Self::Consumer(stream, name, _) => Key::Consumer(*stream, name.clone()),
             Self::Member(it) => Key::Member(it.name.clone()),
+            Self::Cluster(it) => Key::Cluster(it.name.clone()),
+            Self::Foreign(it) => Key::Foreign(ForeignKey::of(it)),
         }
     }
 }

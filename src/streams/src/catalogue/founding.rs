@@ -24,6 +24,9 @@ impl Founding {
         let view = roster.view().ok_or("the start of the routes")?;
         let is_majority_enough = cluster.runtime().has_mutant(Mutant::FoundingByMajority)
             && view.down_routes.len() <= view.members.len();
+        // A server without routes may only be the first of several.
+        let options = cluster.services().options();
+        let may_be_alone = (options.cluster.iter()).any(|it| it.has_gateways && it.has_routes);
         Err(if !view.foreign.is_empty() {
             format!(
                 "the end of JetStream on the nats-server {}",
@@ -35,7 +38,7 @@ impl Founding {
             format!("a server at {}", view.down_routes.join(", "))
         } else if !view.connecting.is_empty() {
             format!("further connections to {}", view.connecting.join(", "))
-        } else if view.members.is_empty() {
+        } else if view.members.is_empty() && !may_be_alone {
             "a second server with JetStream".to_owned()
         } else {
             return Ok(roster.connected());

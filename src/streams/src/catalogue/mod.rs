@@ -10,8 +10,10 @@
 //! | `registrar/`, `placement.rs` | the work of the catalogue's leader |
 //! | `remedy.rs` | the commands that a refusal names if members are absent |
 //! | `depositor.rs` | the consumers of streams in memory, on their way to the catalogue |
+//! | `clusters.rs` | the other clusters, and which one answers a request |
 //! | `courier.rs` | dead letters between members |
 
+mod clusters;
 mod courier;
 mod depositor;
 mod entry;

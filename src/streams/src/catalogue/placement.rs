@@ -14,8 +14,16 @@ use crate::stream::refuse_if;
 /// The tag of a member that gets no new streams.
 const EXCLUDED: &str = "!jetstream";
 
-fn has_tag(profile: &Profile, tag: &str) -> bool {
-    profile.tags.iter().any(|it| it.eq_ignore_ascii_case(tag))
+fn has_tag(tags: &[String], tag: &str) -> bool {
+    tags.iter().any(|it| it.eq_ignore_ascii_case(tag))
+}
+
+/// Returns a tag of a placement that speaks against a member with these `tags`.
+pub(super) fn unmet_tag<'a>(tags: &[String], placement: &'a Placement) -> Option<&'a String> {
+    placement.tags.iter().find(|tag| {
+        tag.strip_prefix('!')
+            .map_or(!has_tag(tags, tag), |it| has_tag(tags, it))
+    })
 }
 
 /// Checks that a member is among those that a placement selects. The error is a cause for 10005.
@@ -24,11 +32,7 @@ pub(crate) fn check_match(
     profile: &Profile,
     placement: &Placement,
 ) -> Result<(), String> {
-    let is_unmet = |tag: &&String| {
-        tag.strip_prefix('!')
-            .map_or(!has_tag(profile, tag), |it| has_tag(profile, it))
-    };
-    match placement.tags.iter().find(is_unmet) {
+    match unmet_tag(&profile.tags, placement) {
         _ if !placement.cluster.is_empty()
             && !placement.cluster.eq_ignore_ascii_case(&cluster.name()) =>
         {
@@ -296,7 +300,7 @@ impl<'a> Placer<'a> {
             let is_reached = |max| max > 0 && load(it).groups >= max;
             causes.insert(match check_match(self.cluster, it, &config.placement) {
                 Err(cause) => cause,
-                _ if has_tag(it, EXCLUDED) => "exclude tag set".to_owned(),
+                _ if has_tag(&it.tags, EXCLUDED) => "exclude tag set".to_owned(),
                 _ if is_full || needed > free(it) => "insufficient storage".to_owned(),
                 _ if count > 1 && it.max_groups.is_some_and(is_reached) => {
                     "max_ha_assets reached".to_owned()

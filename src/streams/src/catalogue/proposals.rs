@@ -7,13 +7,13 @@ use super::entry::{Item, Key, Stage};
 /// New items by their keys. `None` removes one.
 pub(super) type Changes = BTreeMap<Key, Option<Item>>;
 
-/// Returns whether a check must wait for these changes. None depends on consumers, which must not
-/// hold up the changes of streams.
+/// Returns whether a check must wait for these changes. None depends on consumers or on other
+/// clusters, which must not hold up the changes of streams.
 fn affects_checks(changes: &Changes) -> bool {
     changes
         .keys()
         .next()
-        .is_some_and(|it| !matches!(it, Key::Consumer(..)))
+        .is_some_and(|it| matches!(it, Key::Stream(_) | Key::Member(_) | Key::Rescued))
 }
 
 /// The running round of the catalogue, and the next one.

@@ -37,3 +37,11 @@ pub(crate) fn rescue(absent: &[Member]) -> String {
         absent.join(",")
     )
 }
+
+/// Returns the advice for another cluster that stores streams, or may do so.
+pub(crate) fn cluster(name: &str) -> String {
+    format!(
+        "the cluster {name} is away. If it is gone for good, send {{\"peer\":\"{name}\"}} to \
+         $JS.API.SERVER.REMOVE in the system account"
+    )
+}

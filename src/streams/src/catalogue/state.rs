@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::entry::{Entry, Item, Key, LogEnd, Profile, Stage};
+use super::entry::{ClusterProfile, Entry, ForeignKey, Item, Key, LogEnd, Profile, Stage};
 use crate::format::Runs;
 use crate::interface::Member;
-use crate::services::{Account, Deposited};
+use crate::services::{Account, Deposited, ForeignEntry};
 
 /// The streams and members of a cluster.
 #[derive(Default)]
@@ -23,6 +23,9 @@ pub(crate) struct Catalogue {
     /// The deposited consumers by the ids of their streams.
     consumers: BTreeMap<u64, Deposited>,
     changed_consumers: Vec<(u64, Rc<str>)>,
+    clusters: BTreeMap<String, ClusterProfile>,
+    foreign: BTreeMap<ForeignKey, Rc<ForeignEntry>>,
+    changed_foreign: BTreeSet<ForeignKey>,
     /// The key of each message by its sequence.
     keys: BTreeMap<u64, Key>,
     last: u64,
@@ -149,6 +152,41 @@ impl Catalogue {
         std::mem::take(&mut self.changed_consumers)
     }
 
+    /// Returns whether each member can read the items about other clusters, or must do so already.
+    pub(super) fn takes_clusters(&self) -> bool {
+        !self.clusters.is_empty() || self.remaining().all(|it| it.knows_clusters)
+    }
+
+    pub(crate) fn clusters(&self) -> &BTreeMap<String, ClusterProfile> {
+        &self.clusters
+    }
+
+    /// Returns whether another cluster has said that it stores streams.
+    pub(super) fn is_storing(&self, cluster: &str) -> bool {
+        (self.clusters.get(cluster)).is_some_and(|it| !it.members.is_empty())
+    }
+
+    pub(super) fn foreign(&self) -> &BTreeMap<ForeignKey, Rc<ForeignEntry>> {
+        &self.foreign
+    }
+
+    /// Returns a stream of another cluster that has the name of an own one, from before they met.
+    pub(crate) fn twin(&self) -> Option<&Rc<ForeignEntry>> {
+        let is_live = |it: Rc<Entry>| it.stage == Stage::Live;
+        self.foreign.values().find(|it| {
+            !it.is_reservation() && self.find(&it.account, &it.config.name).is_some_and(is_live)
+        })
+    }
+
+    /// Returns the foreign entries that have changed since the last call. `None` is a removed one.
+    pub(crate) fn take_changed_foreign(&mut self) -> Vec<(ForeignKey, Option<Rc<ForeignEntry>>)> {
+        let keys = std::mem::take(&mut self.changed_foreign).into_iter();
+        Vec::from_iter(keys.map(|key| {
+            let entry = self.foreign.get(&key).cloned();
+            (key, entry)
+        }))
+    }
+
     /// Returns the last sequence of the hidden stream.
     pub(crate) fn last(&self) -> u64 {
         self.last
@@ -185,6 +223,11 @@ impl Catalogue {
                 Key::Stream(id) => self.remove(id),
                 Key::Rescued => {}
                 Key::Consumer(id, name) => self.set_consumer(id, name, None),
+                Key::Cluster(name) => drop(self.clusters.remove(&name)),
+                Key::Foreign(key) => {
+                    self.foreign.remove(&key);
+                    self.changed_foreign.insert(key);
+                }
             }
         }
         for (sequence, item) in new {
@@ -194,6 +237,11 @@ impl Catalogue {
                 Item::Stream(it) => self.insert(it.into()),
                 Item::Rescued(id) => self.rescued = id,
                 Item::Consumer(id, name, json) => self.set_consumer(id, name, Some(json)),
+                Item::Cluster(it) => drop(self.clusters.insert(it.name.clone(), it)),
+                Item::Foreign(it) => {
+                    self.changed_foreign.insert(ForeignKey::of(&it));
+                    self.foreign.insert(ForeignKey::of(&it), it);
+                }
             }
         }
     }

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::entry::{Item, Stage};
 use super::messages::{Consent, Message, Progress};
+use super::registrar::questions::{Answer, Content, Envelope, Question};
 use crate::files::rescue::{self, CONSENT, REQUEST, STOP_MARK, request_rescue};
 use crate::go_format::Takings;
 use crate::interface::Member;
@@ -16,10 +17,11 @@ use crate::services::Obstacle;
 use crate::simulated::SimulatedDisk;
 
 /// The files with the recorded texts.
-const FILES: [&str; 3] = [
+const FILES: [&str; 4] = [
     include_str!("texts/76a216fd.txt"),
     include_str!("texts/health.txt"),
     include_str!("texts/stop.txt"),
+    include_str!("texts/clusters.txt"),
 ];
 
 /// Asserts that each pattern matches one of the values. It compiles only if the patterns are
@@ -124,6 +126,28 @@ fn recorded_messages_keep_all_fields() {
 }
 
 #[test]
+fn recorded_messages_of_other_clusters_keep_all_fields() {
+    let all = decode_all("Envelope", |text| {
+        serde_json::from_str::<Envelope>(text).ok()
+    });
+    assert_each_occurs!(
+        all.iter().map(|it| &it.content),
+        Content::Question(_, Question::Listing(_)),
+        Content::Question(_, Question::Reserve { .. }),
+        Content::Question(_, Question::Changed(..)),
+        Content::Question(_, Question::Infos(_)),
+        Content::Question(_, Question::Usage),
+        Content::Answer(Answer::Listing(_)),
+        Content::Answer(Answer::Noted),
+        Content::Answer(Answer::Held),
+        Content::Answer(Answer::Contested),
+        Content::Answer(Answer::Refused(_)),
+        Content::Answer(Answer::Infos(_)),
+        Content::Answer(Answer::Usage(_)),
+    );
+}
+
+#[test]
 fn recorded_items_of_the_catalogue_keep_all_fields() {
     let items = decode_all("Item", |text| serde_json::from_str::<Item>(text).ok());
     assert_each_occurs!(
@@ -132,6 +156,8 @@ fn recorded_items_of_the_catalogue_keep_all_fields() {
         Item::Member(_),
         Item::Rescued(_),
         Item::Consumer(..),
+        Item::Cluster(_),
+        Item::Foreign(_),
     );
     let stages = items.iter().filter_map(|it| match it {
         Item::Stream(entry) => Some(entry.stage),

@@ -127,6 +127,8 @@ pub enum Mutant {
     LateRequestRepeated,
     /// Members found a cluster while one of their routes is down.
     FoundingByMajority,
+    /// A cluster grants a name or subject that it is about to take itself.
+    RivalsIgnored,
     /// A first holder without files founds the group of a stream again.
     SecondFirstVoter,
     /// A stream applies a revision that is older than its own.
@@ -179,6 +181,10 @@ pub struct ClusterOptions {
     pub max_ha_assets: Option<u64>,
     /// Whether a resolver loads accounts at their first use.
     pub has_resolver: bool,
+    /// Whether the member has routes in its configuration, even if they only lead to itself.
+    pub has_routes: bool,
+    /// Whether other clusters can be connected.
+    pub has_gateways: bool,
     /// The permissions of the routes.
     pub permissions: Option<gnatsd_core::permissions::Rules>,
 }

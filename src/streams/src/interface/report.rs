@@ -307,7 +307,7 @@ pub struct StreamFault {
 }
 
 /// Resources that an account or the whole server uses.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Usage {
     /// Bytes of the messages in memory.
     pub memory: u64,
@@ -327,6 +327,24 @@ pub struct Usage {
     pub api_requests: u64,
     /// API requests that got an error.
     pub api_errors: u64,
+}
+
+impl Usage {
+    pub(crate) fn add(&mut self, other: &Self) {
+        for (sum, more) in [
+            (&mut self.memory, other.memory),
+            (&mut self.storage, other.storage),
+            (&mut self.reserved_memory, other.reserved_memory),
+            (&mut self.reserved_storage, other.reserved_storage),
+            (&mut self.streams, other.streams),
+            (&mut self.consumers, other.consumers),
+            (&mut self.messages, other.messages),
+            (&mut self.api_requests, other.api_requests),
+            (&mut self.api_errors, other.api_errors),
+        ] {
+            *sum = sum.saturating_add(more);
+        }
+    }
 }
 
 /// State of an account with JetStream.

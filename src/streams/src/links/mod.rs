@@ -85,6 +85,9 @@ impl Address {
         id: 0,
     };
 
+    /// Address of the messages from the registrars of other clusters.
+    pub(crate) const CLUSTERS: Self = Self { id: 1, ..Self::API };
+
     fn sid(self) -> String {
         format!(
             "{}{}.{}",

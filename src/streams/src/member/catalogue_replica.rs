@@ -423,14 +423,20 @@ impl CatalogueReplica {
     fn listen(&mut self) {
         let services = self.cluster.services();
         let link = self.takes_part().then(|| services.api_link());
-        match (std::mem::replace(&mut self.listening_on, link), link) {
-            (old, Some(new)) if old != link => {
-                services
-                    .links()
-                    .subscribe(new, subjects::ALL_OF_API, "", Address::API)
+        let old = std::mem::replace(&mut self.listening_on, link);
+        if old == link {
+            return;
+        }
+        let mut subscriptions = vec![(subjects::ALL_OF_API.to_owned(), Address::API)];
+        if (services.options().cluster.iter()).any(|it| it.has_gateways) {
+            subscriptions.push((subjects::cluster(&self.cluster.name()), Address::CLUSTERS));
+        }
+        for (subject, address) in subscriptions {
+            match (old, link) {
+                (_, Some(new)) => services.links().subscribe(new, &subject, "", address),
+                (Some(old), None) => services.links().unsubscribe(old, address),
+                (None, None) => {}
             }
-            (Some(old), None) => services.links().unsubscribe(old, Address::API),
-            _ => {}
         }
     }
 
@@ -451,6 +457,7 @@ impl CatalogueReplica {
                 limits: [options.max_storage, options.max_memory],
                 max_groups: own.max_ha_assets,
                 knows_deposits: true,
+                knows_clusters: true,
                 stop: self.stop.record(),
                 is_removed: self.is_removed()
                     && !cluster

@@ -34,7 +34,7 @@ use self::catalogue_replica::CatalogueReplica;
 use self::holdings::Holdings;
 use self::reception::Reception;
 use self::watch::Watch;
-use crate::api::{ApiError, MILLISECOND, Request, StepDown};
+use crate::api::{ApiError, MILLISECOND, Request, StepDown, StreamConfig};
 use crate::catalogue::{Cluster, Courier, Inventory, Message, Registrar, Stage};
 use crate::consensus::TICK;
 use crate::interface::{Frame, Member, Nanos, Output, RouteCommand, RouteView};
@@ -170,6 +170,13 @@ impl Agent {
     /// Passes a request to the registrar.
     pub(crate) fn register(&mut self, account: &Rc<Account>, caller: Caller, request: Request) {
         self.registrar.push(&self.cluster, account, caller, request);
+        self.has_news = true;
+    }
+
+    /// Passes a message from another cluster to the registrar.
+    pub(crate) fn hear_cluster(&mut self, json: &[u8], local: &Local) {
+        self.registrar
+            .hear_cluster(&self.cluster, json, |name| local.account(name));
         self.has_news = true;
     }
 
@@ -333,7 +340,20 @@ impl Agent {
     /// Lets the accounts and the holdings follow the changes of the catalogue.
     fn define_changed(&mut self, local: &mut Local) {
         let changes = self.cluster.catalogue_mut().take_changes();
+        let foreign = self.cluster.catalogue_mut().take_changed_foreign();
         let catalogue = self.cluster.catalogue();
+        for (key, entry) in foreign {
+            let account = local.account(&key.account);
+            if let Some(old) = account.replace_foreign(&key.cluster, &key.name, entry) {
+                self.tell_origins(&key.account, &old.config, local);
+            }
+            if let Some(it) = catalogue.clusters().get(&key.cluster) {
+                local
+                    .services
+                    .post()
+                    .set_foreign_horizon(&it.name, it.horizon);
+            }
+        }
         for changed in changes {
             let account = local.account(&changed.account);
             match catalogue.find(&changed.account, &changed.config.name) {
@@ -344,14 +364,7 @@ impl Agent {
                 .get(changed.id)
                 .is_none_or(|it| it.stage == Stage::Deleted)
             {
-                for origin in changed.config.origins() {
-                    let entry = catalogue.find(&changed.account, &origin.name);
-                    if let Some(task) =
-                        entry.and_then(|it| self.holdings.serving_task(it.id, local.groups))
-                    {
-                        local.tasks.send(task, Command::CopyDeleted);
-                    }
-                }
+                self.tell_origins(&changed.account, &changed.config, local);
             }
             if changed.concerns(self.cluster.own()) {
                 self.reception.want(&account);
@@ -360,5 +373,16 @@ impl Agent {
             self.has_news = true;
         }
         local.services.post().set_horizon(catalogue.last());
+    }
+
+    /// Lets the origins of a mirror or source look whether that is deleted.
+    fn tell_origins(&self, account: &str, copy: &StreamConfig, local: &mut Local) {
+        for origin in copy.origins() {
+            let entry = self.cluster.catalogue().find(account, &origin.name);
+            if let Some(task) = entry.and_then(|it| self.holdings.serving_task(it.id, local.groups))
+            {
+                local.tasks.send(task, Command::CopyDeleted);
+            }
+        }
     }
 }

@@ -46,6 +46,16 @@ fn error_for(caller: &Caller, error: ApiError, cluster: &Cluster) -> ApiError {
     }
 }
 
+/// Returns whether another cluster answers a request that no stream of this one takes.
+fn is_for_other_cluster(cluster: &Cluster, account: &Account, caller: &Caller) -> bool {
+    let foreign =
+        Request::addressee(caller.call()).and_then(|it| cluster.find_foreign(account, it));
+    // Each cluster purges its own streams.
+    !caller.call().starts_with(b"ACCOUNT.PURGE.")
+        && (foreign.is_some_and(|it| cluster.is_present(&it.cluster))
+            || !cluster.is_in_charge(caller))
+}
+
 /// What the decision depends on, apart from the cluster.
 type Facts<'a> = (&'a Holdings, &'a Watch, &'a Groups);
 
@@ -119,8 +129,11 @@ impl Reception {
             return Verdict::Ignore;
         }
         let entry = Request::addressee(call)
-            .and_then(|name| cluster.catalogue().find(account.name(), name))
-            .filter(|it| it.doubt.is_none());
+            .and_then(|name| cluster.catalogue().find(account.name(), name));
+        if entry.is_none() && is_for_other_cluster(&cluster, account, caller) {
+            return Verdict::Ignore;
+        }
+        let entry = entry.filter(|it| it.doubt.is_none());
         let existing = entry
             .as_deref()
             .filter(|it| matches!(it.stage, Stage::Growing | Stage::Live));

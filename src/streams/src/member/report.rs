@@ -364,6 +364,18 @@ impl Agent {
         if let Some((member, domain)) = self.cluster.roster().with_other_domain() {
             return Some(format!("{member} has the JetStream domain \"{domain}\""));
         }
+        if let Some(name) = self.cluster.unlisted_cluster() {
+            return Some(format!(
+                "the cluster {name} does not list its streams. It has no leader, or the JetStream \
+                 of nats-server"
+            ));
+        }
+        if let Some(twin) = self.cluster.catalogue().twin() {
+            return Some(format!(
+                "the cluster {} also has a stream {} in the account {}",
+                twin.cluster, twin.config.name, twin.account
+            ));
+        }
         let routes = Permissions::new(
             self.cluster
                 .services()

@@ -322,6 +322,8 @@ impl Takeover {
         let system = self.cluster.services().options().system_account.clone();
         let terms = Terms {
             domain: self.cluster.services().options().domain.clone(),
+            cluster: (self.cluster.services().options().cluster.as_ref())
+                .and_then(|it| it.has_gateways.then(|| it.name.clone())),
             spare_bytes: self.cluster.services().headroom_bytes(),
             max_storage: self.cluster.services().options().max_storage,
             are_others_overdue: self.last_arrival + PATIENCE <= self.cluster.now(),

@@ -19,7 +19,7 @@ use self::holds::Holds;
 use self::input::Refusals;
 use self::scanner::Scanner;
 use self::start::Start;
-use crate::api::{ApiError, MILLISECOND, SECOND, subjects};
+use crate::api::{ApiError, MILLISECOND, SECOND, Source, subjects};
 use crate::consensus::Group;
 use crate::files::{self, RESERVE_BYTES};
 use crate::interface::{
@@ -253,7 +253,10 @@ impl Streams {
         self.services.note_connection();
         for account in self.accounts.all() {
             for listed in account.streams().values() {
-                if listed.config.origins().any(|it| it.external.is_some()) {
+                let is_remote = |it: &Source| {
+                    it.external.is_some() || !account.foreign().named(&it.name).is_empty()
+                };
+                if listed.config.origins().any(is_remote) {
                     self.tasks.wake(listed.task);
                 }
             }

@@ -30,6 +30,7 @@ struct Requester {
     acc: String,
     /// The account whose API the requester has imported.
     svc: Option<String>,
+    cluster: String,
     /// A subject in `acc` that the requester may publish to.
     may_publish: Option<String>,
 }
@@ -48,10 +49,18 @@ enum Handler {
 
 impl Streams {
     pub(super) fn handle_request(&mut self, message: Message, late_fence: Option<u64>) {
+        if message
+            .subject
+            .starts_with(api::subjects::CLUSTERS.as_bytes())
+        {
+            self.with_agent(|agent, local| agent.hear_cluster(message.payload, local));
+            return;
+        }
         let fields = PublishHeaders::parse(message.headers);
         let Ok(Requester {
             acc,
             svc,
+            cluster,
             may_publish,
         }) = serde_json::from_slice(fields.request_info)
         else {
@@ -83,6 +92,10 @@ impl Streams {
             subject: message.subject.into(),
             client: fields.request_info.into(),
             may_publish: may_publish.filter(|_| acc == account.name()),
+            cluster,
+            passed_to: nats_field(message.headers, "Passed-To")
+                .map(|it| String::from_utf8_lossy(it).into_owned())
+                .unwrap_or_default(),
             body: message.payload.into(),
             known_identity: nats_field(message.headers, "Stream-Identity")
                 .unwrap_or_default()

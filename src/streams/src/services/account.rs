@@ -7,10 +7,11 @@ use std::rc::Rc;
 use serde_json::{Value, json};
 
 use super::definitions::{Definition, Definitions};
+use super::foreign::{ForeignEntry, ForeignStreams};
 use super::tiers::Tiers;
 use crate::api::{
-    AccountInfo, Alternate, ApiError, ClusterInfo, SourceInfo, Storage, StreamConfig, StreamInfo,
-    StreamRequest, StreamState, Time, covers, subjects,
+    AccountInfo, Alternate, ApiError, ClusterInfo, ConsumerConfig, SourceInfo, Storage,
+    StreamConfig, StreamInfo, StreamRequest, StreamState, Time, covers, subjects,
 };
 use crate::files::StreamDefinition;
 use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Pacing, Quota, Usage};
@@ -287,6 +288,27 @@ impl Account {
         Ref::map(self.definitions.get(), Definitions::by_name)
     }
 
+    /// Returns the streams in other clusters. The borrow must end before a task waits.
+    pub(crate) fn foreign(&self) -> Ref<'_, ForeignStreams> {
+        Ref::map(self.definitions.get(), Definitions::foreign)
+    }
+
+    /// Sets or removes the entry that another cluster has for a name. Returns the old one.
+    pub(crate) fn replace_foreign(
+        &self,
+        cluster: &str,
+        name: &str,
+        new: Option<Rc<ForeignEntry>>,
+    ) -> Option<Rc<ForeignEntry>> {
+        self.definitions
+            .change(|it| it.replace_foreign(cluster, name, new))
+    }
+
+    /// Returns the configuration of a stream in this cluster, or else in another one.
+    pub(crate) fn config_of(&self, name: &str) -> Option<Rc<StreamConfig>> {
+        self.definitions.get().config(name).cloned()
+    }
+
     /// Returns the name of the stream that stores a literal subject.
     pub(crate) fn owner_of(&self, subject: &str) -> Option<String> {
         let is_owner = |config: &&StreamConfig| {
@@ -324,19 +346,18 @@ impl Account {
         else {
             return Vec::new();
         };
-        let is_mirror = |it: &Definition| {
-            it.config
-                .mirror
-                .as_ref()
-                .is_some_and(|it| it.name == config.name && it.external.is_none())
+        let (own, foreign) = (self.definitions(), self.foreign());
+        let foreign = foreign.names().flat_map(|it| foreign.named(it));
+        let all = (own.values().map(|it| (&it.config, &cluster.name)))
+            .chain(foreign.map(|it| (&it.config, &it.cluster)));
+        let is_copy = |it: &StreamConfig| {
+            let mirror = it.mirror.as_ref().filter(|it| it.external.is_none());
+            it.name == config.name || mirror.is_some_and(|it| it.name == config.name)
         };
-        let all = self.definitions();
-        let names = all
-            .iter()
-            .filter(|(name, it)| **name == config.name || is_mirror(it));
-        let list = Vec::from_iter(names.map(|(name, _)| Alternate {
-            name: name.clone(),
-            cluster: cluster.name.clone(),
+        let copies = all.filter(|it| is_copy(it.0));
+        let list = Vec::from_iter(copies.map(|(config, cluster)| Alternate {
+            name: config.name.clone(),
+            cluster: cluster.clone(),
             domain: options.domain.clone(),
         }));
         if list.len() > 1 { list } else { Vec::new() }
@@ -425,14 +446,40 @@ impl Account {
         self.definitions.get().copy_count(origin)
     }
 
+    /// Returns whether the mirror or source that a consumer feeds has left its catalogue. An old
+    /// catalogue must not say so of a stream that it does not know yet.
+    pub(crate) fn has_lost_copy(&self, consumer: &ConsumerConfig) -> bool {
+        let Some((number, name)) = consumer.copy_entry() else {
+            return false;
+        };
+        let (post, options) = (self.services.post(), self.services.options());
+        let own = options.cluster.as_ref().map(|it| &it.name);
+        match consumer.copy_cluster().filter(|it| Some(*it) != own) {
+            Some(cluster) => {
+                let is_copy = |it: &Rc<ForeignEntry>| {
+                    it.cluster == *cluster && (it.number == number || it.is_reservation())
+                };
+                post.has_known_in(cluster, number)
+                    && !self.foreign().named(name).iter().any(is_copy)
+            }
+            None => {
+                post.has_known(number)
+                    && self
+                        .definitions()
+                        .get(name)
+                        .is_none_or(|it| it.number != number)
+            }
+        }
+    }
+
     /// Applies the defaults to the configuration of a request, and checks it by itself.
     pub(crate) fn check_config(&self, request: &mut StreamRequest) -> Result<(), ApiError> {
         let limits = self
             .tiers
             .limits(&request.config)
             .ok_or(ApiError::NO_TIER)?;
-        let streams = self.definitions();
-        let lookup = |name: &str| streams.get(name).map(|it| &*it.config);
+        let streams = self.definitions.get();
+        let lookup = |name: &str| streams.config(name).map(|it| &**it);
         request.config.check(
             request.pedantic,
             &self.services.options().limits,

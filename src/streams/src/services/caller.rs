@@ -23,6 +23,10 @@ pub(crate) struct Caller {
     pub(crate) client: Vec<u8>,
     /// A subject that the client is known to be allowed to publish to, in the stream's account.
     pub(crate) may_publish: Option<String>,
+    /// The cluster of the client, if it has one.
+    pub(crate) cluster: String,
+    /// The cluster to which another one has passed the request, or an empty string.
+    pub(crate) passed_to: String,
     pub(crate) body: Vec<u8>,
     /// The value of the header `Nats-Stream-Identity`, by which a source names its origin.
     pub(crate) known_identity: Box<[u8]>,
@@ -37,7 +41,7 @@ pub(crate) struct Caller {
 impl Caller {
     /// Returns about how many bytes the request takes while it waits.
     pub(crate) fn weight(&self) -> usize {
-        let headers = self.client.len() + self.known_identity.len();
+        let headers = 2 * self.client.len() + self.passed_to.len() + self.known_identity.len();
         1024 + self.reply.len() + self.subject.len() + headers + 2 * self.body.len()
     }
 
@@ -65,13 +69,15 @@ impl Caller {
     }
 
     /// Appends the request as an operation for the link of the API, which brings it to all members
-    /// again. The level that it requires has been checked.
-    pub(crate) fn repeat(&self, out: &mut Vec<u8>) {
+    /// again. The level that it requires has been checked. Only the `cluster` with this name takes
+    /// it, unless that is empty.
+    pub(crate) fn repeat(&self, cluster: &str, out: &mut Vec<u8>) {
         protocol::Message {
             subject: &self.subject,
             reply: &self.reply,
             headers: protocol::Headers::copy(&mut Vec::new(), b"", &[])
                 .text("Request-Info", &self.client)
+                .text("Passed-To", cluster)
                 .end(),
             payload: &self.body,
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::foreign::{ForeignEntry, ForeignStreams};
 use crate::api::StreamConfig;
 use crate::runtime::Share;
 use crate::subjects::Prefixes;
@@ -24,13 +25,24 @@ pub(crate) struct Definition {
 pub(super) struct Definitions {
     by_name: BTreeMap<String, Definition>,
     prefixes: Prefixes,
-    /// Number of mirrors and sources for the name of each origin in this account.
+    foreign: ForeignStreams,
+    /// Number of mirrors and sources for the name of each origin in this account, in any cluster.
     copies: BTreeMap<String, usize>,
 }
 
 impl Definitions {
     pub(super) fn by_name(&self) -> &BTreeMap<String, Definition> {
         &self.by_name
+    }
+
+    pub(super) fn foreign(&self) -> &ForeignStreams {
+        &self.foreign
+    }
+
+    /// Returns the configuration of a stream in this cluster, or else in another one.
+    pub(super) fn config(&self, name: &str) -> Option<&Rc<StreamConfig>> {
+        let own = self.by_name.get(name).map(|it| &it.config);
+        own.or_else(|| Some(&self.foreign.named(name).first()?.config))
     }
 
     /// Returns the streams that may have one of these subjects.
@@ -59,6 +71,18 @@ impl Definitions {
             self.prefixes.remove(name, &old.config.subjects);
             self.count_copies(&old.config, -1);
         }
+    }
+
+    /// See [`ForeignStreams::replace`].
+    pub(super) fn replace_foreign(
+        &mut self,
+        cluster: &str,
+        name: &str,
+        new: Option<Rc<ForeignEntry>>,
+    ) -> Option<Rc<ForeignEntry>> {
+        new.iter().for_each(|it| self.count_copies(&it.config, 1));
+        let old = self.foreign.replace(cluster, name, new);
+        old.inspect(|it| self.count_copies(&it.config, -1))
     }
 
     fn count_copies(&mut self, config: &StreamConfig, change: isize) {

@@ -177,6 +177,8 @@ pub(crate) struct Post {
     stored: Cell<u64>,
     /// In a cluster, the highest number of a target that the catalogue of this member can have.
     horizon: Cell<u64>,
+    /// The same for the streams of each other cluster.
+    foreign_horizons: RefCell<BTreeMap<String, u64>>,
     /// In a cluster, the last time at which some stream had no leader.
     outage_at: Cell<Option<Nanos>>,
     stalls: RefCell<BTreeMap<u64, (StreamFault, u64)>>,
@@ -190,6 +192,15 @@ impl Post {
 
     pub(crate) fn set_horizon(&self, number: u64) {
         self.horizon.set(number);
+    }
+
+    /// Works like [`has_known`](Self::has_known) for a stream of another cluster.
+    pub(crate) fn has_known_in(&self, cluster: &str, number: u64) -> bool {
+        self.foreign_horizons.borrow().get(cluster) >= Some(&number)
+    }
+
+    pub(crate) fn set_foreign_horizon(&self, cluster: &str, number: u64) {
+        (self.foreign_horizons.borrow_mut()).insert(cluster.to_owned(), number);
     }
 
     pub(crate) fn note_outage(&self, now: Nanos) {

@@ -470,16 +470,8 @@ impl ConsumerCalls<'_> {
 
     /// Deletes the consumers whose mirrors or sources have left the catalogue without doing so.
     pub(super) async fn delete_orphans(&mut self) -> Result<(), Fault> {
-        let account = self.account;
-        let is_gone = |(number, name): (u64, &str)| {
-            account.services().post().has_known(number)
-                && account
-                    .definitions()
-                    .get(name)
-                    .is_none_or(|it| it.number != number)
-        };
         for id in self.contents.consumers().ids() {
-            if self.consumer(id).config().copy_entry().is_some_and(is_gone) {
+            if self.account.has_lost_copy(self.consumer(id).config()) {
                 self.delete(id).await?;
             }
         }

@@ -51,7 +51,7 @@ impl Relay {
     /// Keeps a request if it only reads, because the successor may get it twice.
     pub(crate) fn hold_request(&mut self, caller: &Caller) {
         if caller.is_read() && self.requests.len() < WAITING_BYTES_MAX {
-            caller.repeat(&mut self.requests);
+            caller.repeat("", &mut self.requests);
         }
     }
 

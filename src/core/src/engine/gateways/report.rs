@@ -61,8 +61,7 @@ impl Gateways {
         let system = parts.cx.config.accounts.system()?.name().as_bytes();
         let sid = server_sid([GATEWAY_ORIGIN, system, API_SUBJECT, b""], 0);
         match parts.interest.find(key, &sid) {
-            Some(_) if peer.via => Some(Presence::WithStreams),
-            Some(_) => Some(Presence::WithGoStreams),
+            Some(_) => Some(Presence::WithStreams),
             None if peer.streams || now.since(since) < INTEREST_TIME => None,
             None => Some(Presence::WithoutStreams),
         }

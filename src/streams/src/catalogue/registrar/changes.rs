@@ -5,8 +5,9 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
-use super::absence;
 use super::desk::Desk;
+use super::reservations::{self, Outcome, Reservation};
+use super::{absence, foreign};
 use crate::api::{
     Advisory, ApiError, RestoreRequest, SECOND, StreamConfig, StreamEvent, StreamInfo,
     StreamRequest,
@@ -189,6 +190,37 @@ fn plan(desk: &Desk, config: StreamConfig, bytes: u64) -> Result<Entry, ApiError
     ))
 }
 
+/// What a request for a new stream has found.
+enum Claim {
+    /// The name and the subjects are free, and the catalogue is quiet.
+    Free(Entry, Reservation),
+    Taken(Rc<Entry>),
+    /// This other cluster has the name.
+    Foreign(String),
+}
+
+/// Checks a new stream that starts with `bytes` against all clusters.
+async fn claim(desk: &Desk, request: &mut StreamRequest, bytes: u64) -> Result<Claim, ApiError> {
+    let mut granted = None;
+    loop {
+        if let Some(old) = await_rival(desk, request).await? {
+            return Ok(Claim::Taken(old));
+        }
+        let entry = plan(desk, request.config.clone(), bytes)?;
+        if desk.cluster().storing_clusters().is_empty() {
+            granted = Some(reservations::hold(desk, entry.config.clone()));
+        }
+        if let Some(reservation) = granted {
+            return Ok(Claim::Free(entry, reservation));
+        }
+        // The catalogue can change during this wait, so the checks are repeated.
+        granted = match reservations::reserve(desk, entry.config, true).await? {
+            Outcome::Granted(reservation) => Some(reservation),
+            Outcome::HeldBy(other) => return Ok(Claim::Foreign(other)),
+        };
+    }
+}
+
 /// Commits a new stream, and waits until it serves or fails. If a holder that it needs dies or
 /// falls ill before that, the stream starts again elsewhere. Returns the entry of the last attempt.
 async fn start(desk: &Desk, mut entry: Entry) -> Result<Entry, ApiError> {
@@ -223,23 +255,32 @@ async fn start(desk: &Desk, mut entry: Entry) -> Result<Entry, ApiError> {
     Ok(entry)
 }
 
-pub(super) async fn create(desk: &Desk, mut request: StreamRequest) -> Result<Value, ApiError> {
-    let info = match await_rival(desk, &mut request).await? {
-        Some(old) if *old.config != request.config && old.doubt.is_none() => {
+/// Returns the answer, unless another cluster gives it.
+pub(super) async fn create(
+    desk: &Desk,
+    caller: &Caller,
+    mut request: StreamRequest,
+) -> Result<Option<Value>, ApiError> {
+    let info = match claim(desk, &mut request, 0).await? {
+        Claim::Taken(old) if *old.config != request.config && old.doubt.is_none() => {
             return Err(ApiError::STREAM_NAME_IN_USE);
         }
-        Some(old) => await_info(desk, &old, None).await?,
-        None => {
-            let entry = start(desk, plan(desk, request.config, 0)?).await?;
+        Claim::Taken(old) => await_info(desk, &old, None).await?,
+        Claim::Foreign(other) => {
+            foreign::pass_on(desk, caller, &other);
+            return Ok(None);
+        }
+        Claim::Free(entry, _reservation) => {
+            let entry = start(desk, entry).await?;
             await_info(desk, &entry, None)
                 .await
                 .inspect(|_| advise(desk, &entry.config.name, StreamEvent::Created))?
         }
     };
-    Ok(json!(StreamInfo {
+    Ok(Some(json!(StreamInfo {
         did_create: true,
         ..info
-    }))
+    })))
 }
 
 /// Refuses a restore while another one has the name. After a long wait, it would take the name for
@@ -267,11 +308,9 @@ pub(super) async fn restore(
         config: request.config,
         pedantic: false,
     };
-    refuse_if(
-        await_rival(desk, &mut request).await?.is_some(),
-        ApiError::RESTORE_NAME_IN_USE,
-    )?;
-    let mut entry = plan(desk, request.config, bytes)?;
+    let Claim::Free(mut entry, _reservation) = claim(desk, &mut request, bytes).await? else {
+        return Err(ApiError::RESTORE_NAME_IN_USE);
+    };
     let run = desk
         .cluster()
         .roster()
@@ -290,10 +329,29 @@ pub(super) async fn restore(
     Ok(())
 }
 
+/// Reserves the subjects that an update adds. Other updates need no other cluster.
+async fn reserve_subjects(
+    desk: &Desk,
+    old: &StreamConfig,
+    new: &StreamConfig,
+) -> Result<Option<Reservation>, ApiError> {
+    let known = BTreeSet::from_iter(&old.subjects);
+    let mut added = new.clone();
+    added.subjects.retain(|it| !known.contains(it));
+    if added.subjects.is_empty() {
+        return Ok(None);
+    }
+    match reservations::reserve(desk, added.into(), false).await? {
+        Outcome::Granted(reservation) => Ok(Some(reservation)),
+        Outcome::HeldBy(_) => Err(ApiError::STREAM_NAME_IN_USE),
+    }
+}
+
 pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Value, ApiError> {
     desk.account().check_config(&mut request)?;
     // The id and the revision with which the stream has allowed the update.
     let mut allowed = None;
+    let mut _reservation = None;
     loop {
         let old = await_movable(desk, &request.config.name).await?;
         refuse_doubt(desk, &old.config.name)?;
@@ -317,7 +375,8 @@ pub(super) async fn update(desk: &Desk, mut request: StreamRequest) -> Result<Va
         };
         Placer::new(desk.cluster()).update(&mut entry, &old.config)?;
         if allowed.replace((old.id, old.revision)) != allowed {
-            await_info(desk, &old, Some(entry.config)).await?;
+            await_info(desk, &old, Some(entry.config.clone())).await?;
+            _reservation = reserve_subjects(desk, &old.config, &entry.config).await?;
             continue;
         }
         desk.commit(entry.clone()).await;

@@ -1,9 +1,12 @@
-//! What a request to the catalogue can wait for: rounds, holders and surveys.
+//! What a request to the catalogue can wait for: rounds, holders, surveys and other clusters.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::foreign::Reported;
+use super::questions::{Answer, Question, Questions};
+use super::reservations::Reservations;
 use crate::api::{ApiError, SECOND};
 use crate::catalogue::entry::{Entry, Item};
 use crate::catalogue::messages::{Findings, Message, Survey};
@@ -30,19 +33,31 @@ impl Surveys {
     }
 }
 
+/// What all requests of a reign share.
+#[derive(Default)]
+pub(super) struct Shared {
+    pub(super) surveys: Surveys,
+    pub(super) questions: Questions,
+    reservations: Reservations,
+    reported: Reported,
+}
+
 /// The surroundings of one request.
 pub(super) struct Desk {
     cluster: Rc<Cluster>,
     account: Rc<Account>,
-    surveys: Rc<Surveys>,
+    shared: Rc<Shared>,
+    /// The name of the stream that the request has changed or reserved.
+    changed: Cell<Option<String>>,
 }
 
 impl Desk {
-    pub(super) fn new(cluster: Rc<Cluster>, account: Rc<Account>, surveys: Rc<Surveys>) -> Self {
+    pub(super) fn new(cluster: Rc<Cluster>, account: Rc<Account>, shared: Rc<Shared>) -> Self {
         Self {
             cluster,
             account,
-            surveys,
+            shared,
+            changed: Cell::new(None),
         }
     }
 
@@ -52,6 +67,22 @@ impl Desk {
 
     pub(super) fn account(&self) -> &Account {
         &self.account
+    }
+
+    pub(super) fn reservations(&self) -> &Reservations {
+        &self.shared.reservations
+    }
+
+    pub(super) fn reported(&self) -> &Reported {
+        &self.shared.reported
+    }
+
+    pub(super) fn note_change(&self, name: &str) {
+        self.changed.set(Some(name.to_owned()));
+    }
+
+    pub(super) fn take_change(&self) -> Option<String> {
+        self.changed.take()
     }
 
     pub(super) fn find(&self, name: &str) -> Option<Rc<Entry>> {
@@ -67,6 +98,7 @@ impl Desk {
     /// Commits an entry. No wait may lie between its checks against a quiet catalogue and this
     /// call.
     pub(super) async fn commit(&self, entry: Entry) {
+        self.note_change(&entry.config.name);
         self.cluster.proposals().put(Item::Stream(entry));
         self.round().await;
     }
@@ -90,6 +122,32 @@ impl Desk {
             .await
     }
 
+    /// Asks other clusters about the account, and returns the answers that come within `time`.
+    pub(super) async fn ask(
+        &self,
+        questions: Vec<(String, Question)>,
+        time: Nanos,
+    ) -> BTreeMap<String, Answer> {
+        let (cluster, account) = (&self.cluster, self.account.name());
+        self.shared
+            .questions
+            .ask(cluster, account, questions, time)
+            .await
+    }
+
+    /// Works like [`ask`](Self::ask) with the same question for all `clusters`.
+    pub(super) async fn ask_all(
+        &self,
+        clusters: impl IntoIterator<Item = &String>,
+        question: Question,
+        time: Nanos,
+    ) -> BTreeMap<String, Answer> {
+        let questions = clusters
+            .into_iter()
+            .map(|it| (it.clone(), question.clone()));
+        self.ask(questions.collect(), time).await
+    }
+
     /// Asks members about streams of the account, and returns the answers that come in time.
     pub(super) async fn survey(&self, members: Vec<Member>, mut survey: Survey) -> Vec<Findings> {
         let number = self.cluster.runtime().random();
@@ -98,7 +156,7 @@ impl Desk {
         self.cluster
             .send(members.clone(), &Message::Survey(number, survey));
         until(|| {
-            let mut open = self.surveys.0.borrow_mut();
+            let mut open = self.shared.surveys.0.borrow_mut();
             let answers = open.entry(number).or_default();
             let is_complete = members
                 .iter()

@@ -9,6 +9,7 @@
 //! | `changes.rs`, `removals.rs`, `lists.rs` | the requests |
 //! | `absence.rs` | the requests that absent members keep from their effect |
 //! | `deposits.rs` | the consumers of streams in memory |
+//! | `questions.rs`, `reservations.rs`, `foreign.rs` | the dealings with other clusters |
 //! | `rescue.rs` | new first voters for groups without a majority |
 //! | `stages.rs` | the changes that follow from what the members report |
 
@@ -16,10 +17,13 @@ mod absence;
 mod changes;
 mod deposits;
 mod desk;
+mod foreign;
 mod last_voter;
 mod lists;
+pub(super) mod questions;
 mod removals;
 mod rescue;
+mod reservations;
 mod stages;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,11 +31,13 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
+use gnatsd_core::link::members::Presence;
 use serde_json::Value;
 
 pub(crate) use self::absence::{check_majority, needs_rescue};
 use self::deposits::Deposits;
-use self::desk::{Desk, Surveys};
+use self::desk::{Desk, Shared};
+use self::questions::{Content, Envelope};
 use self::stages::Stages;
 use super::messages::Findings;
 use super::shared::Cluster;
@@ -46,7 +52,15 @@ const RUNNING_MAX: usize = 32;
 /// Bytes of the requests of one account from which further ones are refused.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 
+/// Bytes that a waiting question takes beside its text.
+const QUESTION_BYTES: usize = 1024;
+
 type Work = Pin<Box<dyn Future<Output = ()>>>;
+
+fn has_ended(work: &mut Work) -> bool {
+    let mut context = Context::from_waker(Waker::noop());
+    work.as_mut().poll(&mut context).is_ready()
+}
 
 /// The requests of one account in their order, each with its bytes. The first ones run.
 #[derive(Default)]
@@ -56,14 +70,15 @@ struct Queue {
 }
 
 impl Queue {
+    fn push(&mut self, bytes: usize, work: impl Future<Output = ()> + 'static) {
+        self.bytes += bytes;
+        self.requests.push_back((bytes, Box::pin(work)));
+    }
+
     fn poll(&mut self) {
         let mut next = 0;
         while let Some((bytes, work)) = self.requests.get_mut(next).filter(|_| next < RUNNING_MAX) {
-            if work
-                .as_mut()
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_ready()
-            {
+            if has_ended(work) {
                 self.bytes -= *bytes;
                 self.requests.remove(next);
             } else {
@@ -80,7 +95,12 @@ pub(crate) struct Registrar {
     queues: BTreeMap<String, Queue>,
     /// The account that has proposed the last change. The others come before it.
     last_writer: String,
-    surveys: Rc<Surveys>,
+    /// The questions of each other cluster. Requests wait for such answers, so they have no common
+    /// queue.
+    questions: BTreeMap<String, Queue>,
+    /// The running comparison with each other cluster.
+    comparisons: BTreeMap<String, Work>,
+    shared: Rc<Shared>,
     stages: Stages,
     deposits: Deposits,
     /// Time of the next look for groups without a majority.
@@ -114,21 +134,17 @@ impl Registrar {
         if queue.bytes > QUEUED_BYTES_MAX {
             return caller.answer(account, Err(ApiError::TOO_MANY_REQUESTS), Vec::new());
         }
-        let desk = Desk::new(cluster.clone(), account.clone(), self.surveys.clone());
-        queue.bytes += caller.weight();
-        queue.requests.push_back((
-            caller.weight(),
-            Box::pin(async move {
-                let Some(answer) = Box::pin(answer(&desk, &caller, request)).await else {
-                    return;
-                };
-                caller.answer(
-                    desk.account(),
-                    answer.and_then(|body| caller.success(&body)),
-                    Vec::new(),
-                );
-            }),
-        ));
+        let desk = Desk::new(cluster.clone(), account.clone(), self.shared.clone());
+        queue.push(caller.weight(), async move {
+            let answer = Box::pin(answer(&desk, &caller, request)).await;
+            if let Some(name) = desk.take_change() {
+                Box::pin(foreign::report_change(&desk, name)).await;
+            }
+            if let Some(answer) = answer.transpose() {
+                let answer = answer.and_then(|body| caller.success(&body));
+                caller.answer(desk.account(), answer, Vec::new());
+            }
+        });
     }
 
     /// Returns whether [`run`](Self::run) can get further without news from the cluster.
@@ -153,11 +169,47 @@ impl Registrar {
     }
 
     pub(crate) fn note_findings(&self, member: Member, number: u64, findings: Findings) {
-        self.surveys.note(member, number, findings);
+        self.shared.surveys.note(member, number, findings);
+    }
+
+    /// Handles a message from another cluster. One that is not understood is ignored.
+    pub(crate) fn hear_cluster(
+        &mut self,
+        cluster: &Rc<Cluster>,
+        json: &[u8],
+        account: impl Fn(&str) -> Rc<Account>,
+    ) {
+        self.follow_reign(cluster);
+        if !cluster.is_leader() || !cluster.catalogue().takes_clusters() {
+            return;
+        }
+        let Ok(Envelope {
+            from,
+            number,
+            content,
+        }) = serde_json::from_slice(json)
+        else {
+            return;
+        };
+        match content {
+            Content::Answer(answer) => self.shared.questions.note(from, number, answer),
+            Content::Question(name, question) if cluster.is_present(&from) => {
+                let desk = Desk::new(cluster.clone(), account(&name), self.shared.clone());
+                let queue = self.questions.entry(from.clone()).or_default();
+                if queue.bytes <= QUEUED_BYTES_MAX {
+                    queue.push(QUESTION_BYTES + 2 * json.len(), async move {
+                        if let Some(it) = Box::pin(foreign::answer(&desk, &from, question)).await {
+                            questions::send(desk.cluster(), &from, number, Content::Answer(it));
+                        }
+                    });
+                }
+            }
+            Content::Question(..) => {}
+        }
     }
 
     /// Lets all requests and streams go on as far as they can. `account` finds one by its name.
-    pub(crate) fn run(&mut self, cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
+    pub(crate) fn run(&mut self, cluster: &Rc<Cluster>, account: impl Fn(&str) -> Rc<Account>) {
         self.follow_reign(cluster);
         if self.reign == 0 || rescue::begin(cluster) {
             return;
@@ -168,7 +220,11 @@ impl Registrar {
             self.review_at = cluster.now() + TICK;
             rescue::advance(cluster, &account);
             deposits::remove_unused(cluster);
+            if cluster.catalogue().takes_clusters() {
+                foreign::enrol(cluster);
+            }
         }
+        self.run_clusters(cluster, &account);
         let mut queues = Vec::from_iter(&mut self.queues);
         queues.sort_by_key(|(name, _)| **name <= self.last_writer);
         for (name, queue) in queues {
@@ -181,13 +237,47 @@ impl Registrar {
         self.queues.retain(|_, it| !it.requests.is_empty());
         self.stages.advance(cluster);
     }
+
+    fn run_clusters(&mut self, cluster: &Rc<Cluster>, account: impl Fn(&str) -> Rc<Account>) {
+        self.comparisons.retain(|_, it| !has_ended(it));
+        for name in cluster.others_with(Presence::WithStreams) {
+            if cluster.is_leader()
+                && cluster.catalogue().takes_clusters()
+                && !self.comparisons.contains_key(&name)
+            {
+                let system = account(&cluster.services().options().system_account);
+                let desk = Desk::new(cluster.clone(), system, self.shared.clone());
+                let mut work: Work = Box::pin(foreign::compare(desk, name.clone()));
+                if !has_ended(&mut work) {
+                    self.comparisons.insert(name, work);
+                }
+            }
+        }
+        self.questions.values_mut().for_each(Queue::poll);
+    }
 }
 
-/// Returns the answer, unless another member gives it.
-async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Option<Result<Value, ApiError>> {
+/// Returns the answer, unless another member or cluster gives it.
+async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Result<Option<Value>, ApiError> {
     desk.round().await;
-    Some(match request {
-        Request::StreamCreate(request) => changes::create(desk, *request).await,
+    // A request is passed on only once for an entry, because that may be old.
+    if caller.passed_to.is_empty()
+        && !matches!(request, Request::AccountPurge(_))
+        && let Some(other) = foreign::destination(desk, &request).await?
+    {
+        // The holder of a stream has got its own copy of a call.
+        if Request::addressee(caller.call()).is_none() {
+            foreign::pass_on(desk, caller, &other);
+        }
+        return Ok(None);
+    }
+    let answer = match request {
+        Request::StreamCreate(request) => return changes::create(desk, caller, *request).await,
+        Request::StreamRestore(request) => {
+            return changes::restore(desk, caller, *request)
+                .await
+                .map(|()| None);
+        }
         Request::StreamUpdate(request) => changes::update(desk, *request).await,
         Request::StreamDelete(name) => changes::delete(desk, &name).await,
         Request::StreamNames(request) => Ok(lists::names(desk, &request)),
@@ -199,14 +289,12 @@ async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Option<Result
             .and(Err(ApiError::STREAM_NOT_FOUND)),
         Request::StreamAccept(name) => changes::accept(desk, &name).await,
         Request::StepDown(_) => Err(ApiError::STREAM_NOT_FOUND),
-        Request::StreamRestore(request) => {
-            Err(changes::restore(desk, caller, *request).await.err()?)
-        }
         Request::AccountPurge(name) => removals::purge_account(desk, &name).await,
         Request::RemoveReplica(stream, peer) => {
             removals::remove_replica(desk, &stream, &peer).await
         }
         Request::EvacuateMember(peer) => removals::evacuate_member(desk, &peer).await,
         Request::RemoveMember(peer) => removals::remove_member(desk, &peer).await,
-    })
+    };
+    answer.map(Some)
 }

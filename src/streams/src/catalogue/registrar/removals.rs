@@ -3,9 +3,9 @@
 use gnatsd_core::quote::Printable;
 use serde_json::{Value, json};
 
-use super::absence;
 use super::changes::{await_movable, refuse_doubt};
 use super::desk::Desk;
+use super::{absence, foreign};
 use crate::api::{Advisory, ApiError, short_hash};
 use crate::catalogue::entry::{Entry, Item, Profile, Stage};
 use crate::catalogue::placement::Placer;
@@ -15,7 +15,7 @@ use crate::interface::Member;
 use crate::services::{Ailment, StreamName};
 use crate::stream::refuse_if;
 
-fn is_named(member: &str, name_or_id: &str) -> bool {
+pub(super) fn is_named(member: &str, name_or_id: &str) -> bool {
     member == name_or_id || short_hash(member) == name_or_id
 }
 
@@ -229,6 +229,9 @@ fn check_removal(cluster: &Cluster, member: &Member) -> Result<(), ApiError> {
 
 pub(super) async fn remove_member(desk: &Desk, peer: &str) -> Result<Value, ApiError> {
     let cluster = desk.cluster();
+    if cluster.storing_clusters().contains(peer) && find_member(cluster, peer).is_err() {
+        return foreign::remove_cluster(desk, peer).await;
+    }
     let member = find_member(cluster, peer)?;
     // Groups with further replicas follow by themselves, and go on with fewer if they must.
     let is_only_copy = |entry: &Entry| {

@@ -84,6 +84,8 @@ pub(in crate::go_format) struct Group {
     pub(super) peers: Option<BTreeSet<String>>,
     /// `file` or `memory`.
     pub(in crate::go_format) store: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) cluster: String,
 }
 
 /// The JSON of a stream, in which `S` is its configuration, or of a consumer.
@@ -207,6 +209,26 @@ impl Assignments {
             })?
             .last;
         Ok((all.place.index > 0).then_some(all))
+    }
+
+    /// Returns the streams of one `cluster` of a super-cluster, or else all.
+    pub(super) fn streams_of(
+        &self,
+        cluster: Option<&str>,
+    ) -> impl Iterator<Item = (&String, &Assignment)> {
+        let is_own = move |name: &str| name.is_empty() || cluster.is_none_or(|it| it == name);
+        self.streams
+            .iter()
+            .filter(move |it| is_own(&it.1.group.cluster))
+    }
+
+    /// Returns the number of servers in one `cluster` of a super-cluster, or else in all. Only the
+    /// groups tell where a server is.
+    pub(super) fn servers_of(&self, cluster: Option<&str>) -> usize {
+        let peers = self.streams_of(cluster).flat_map(|it| it.1.group.peers());
+        cluster.map_or(self.servers, |_| {
+            BTreeSet::from_iter(peers).len().min(self.servers)
+        })
     }
 
     /// Returns a checksum of the streams that exist. It is 0 if there are none.

@@ -86,6 +86,8 @@ pub(crate) struct GoStore {
 pub(crate) struct Terms {
     /// The JetStream domain of the cluster.
     pub(crate) domain: String,
+    /// The name of the cluster, if it has gateways. The other clusters import their own streams.
+    pub(crate) cluster: Option<String>,
     /// Bytes that the disk must keep free.
     pub(crate) spare_bytes: u64,
     /// The limit of this member for all streams in files, in bytes.
@@ -154,7 +156,8 @@ pub(crate) fn take_over(
         .find(|it| it.0 == *own)
         .expect("the own volume")
         .1;
-    let volumes = Volumes::new(volumes, terms.are_others_overdue).map_err(io::Error::other)?;
+    let volumes = Volumes::new(volumes, terms.cluster.as_deref(), terms.are_others_overdue)
+        .map_err(io::Error::other)?;
     let mut choices = volumes.choose_all(&terms.domain);
     let site = Site {
         disk,

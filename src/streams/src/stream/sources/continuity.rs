@@ -126,9 +126,8 @@ fn may_read_queue(account: &Account, config: &StreamConfig) -> bool {
     config.sources.iter().any(|source| match source.external {
         Some(_) => config.storage == Storage::Memory,
         None => account
-            .definitions()
-            .get(&source.name)
-            .is_some_and(|it| it.config.retention != Retention::Limits),
+            .config_of(&source.name)
+            .is_some_and(|it| it.retention != Retention::Limits),
     })
 }
 

@@ -100,7 +100,7 @@ fn begin_session(
         server_id: &cx.config.info.server_id,
         cid,
         has_leaves: cx.config.leaves.is_some(),
-        has_routes: cx.config.cluster.is_some(),
+        has_routes: cx.config.cluster.is_some() || cx.config.gateway.is_some(),
         knows_streams: cx.accounts_with_mqtt_streams.contains(&account_id),
     };
     let session = Session::new(

@@ -120,6 +120,8 @@ struct Candidate<'a> {
 /// The volumes of all members.
 pub(super) struct Volumes<'a> {
     all: &'a [(Member, &'a Volume, &'a Comparison)],
+    /// The name of the cluster, if it is one of several.
+    cluster: Option<&'a str>,
     /// The last state of the cluster that any volume has.
     last_known: Option<&'a Assignments>,
     /// The final state of the cluster. It is known only if a majority of the volumes has a state.
@@ -131,11 +133,12 @@ impl<'a> Volumes<'a> {
     /// servers, unless they are overdue and a minority.
     pub(super) fn new(
         all: &'a [(Member, &'a Volume, &'a Comparison)],
+        cluster: Option<&'a str>,
         are_overdue: bool,
     ) -> Result<Self, String> {
         let known = || all.iter().filter_map(|it| it.1.assignments.as_ref());
         let last_known = known().max_by_key(|it| it.place);
-        let servers = last_known.map_or(0, |it| it.servers);
+        let servers = last_known.map_or(0, |it| it.servers_of(cluster));
         let newest = last_known.filter(|_| 2 * known().count() > servers);
         if all.len() < servers && !(are_overdue && newest.is_some()) {
             return Err(format!(
@@ -146,6 +149,7 @@ impl<'a> Volumes<'a> {
         }
         Ok(Self {
             all,
+            cluster,
             last_known,
             newest,
         })
@@ -153,9 +157,10 @@ impl<'a> Volumes<'a> {
 
     /// Returns the keys of the streams whose group has this kind of `store`.
     pub(super) fn assigned(&self, store: &str) -> impl Iterator<Item = &'a String> {
+        let cluster = self.cluster;
         self.last_known
             .into_iter()
-            .flat_map(|it| &it.streams)
+            .flat_map(move |it| it.streams_of(cluster))
             .filter(move |it| it.1.group.store == store)
             .map(|it| it.0)
     }

@@ -17,11 +17,42 @@ fn stream_of_an_overdue_server_is_in_doubt_and_does_not_stop_the_import() {
     };
     let comparison = Comparison::default();
     let all = ["a", "b"].map(|it| (Member::from(it), &volume, &comparison));
-    assert!(Volumes::new(&all, false).is_err());
-    assert!(Volumes::new(&all[..1], true).is_err());
-    let choices = Volumes::new(&all, true).unwrap().choose_all("");
+    assert!(Volumes::new(&all, None, false).is_err());
+    assert!(Volumes::new(&all[..1], None, true).is_err());
+    let choices = Volumes::new(&all, None, true).unwrap().choose_all("");
     assert!(choices[0].doubt.is_some());
     assert_eq!(choices[0].holders.len(), 1);
+}
+
+#[test]
+fn cluster_with_gateways_imports_only_its_own_streams() {
+    let stream = |cluster: &str, peers: &str| {
+        let mut stream = Assignment::default();
+        stream.group.store = "file".to_owned();
+        stream.group.cluster = cluster.to_owned();
+        stream.group.peers = Some(peers.chars().map(String::from).collect());
+        (format!("$G/{cluster}"), stream)
+    };
+    let volume = Volume {
+        assignments: Some(Assignments {
+            servers: 5,
+            streams: [stream("EAST", "ab"), stream("WEST", "cde")].into(),
+            ..Assignments::default()
+        }),
+        ..Volume::default()
+    };
+    let comparison = Comparison::default();
+    let all = ["a", "b"].map(|it| (Member::from(it), &volume, &comparison));
+    assert!(Volumes::new(&all, None, true).is_err());
+    assert!(Volumes::new(&all[..1], Some("EAST"), true).is_err());
+    let volumes = Volumes::new(&all, Some("EAST"), false).unwrap();
+    assert!(
+        volumes
+            .choose_all("")
+            .iter()
+            .map(|it| it.key)
+            .eq(["$G/EAST"])
+    );
 }
 
 const KEY: &str = "$G/S";
@@ -67,7 +98,7 @@ type Compared = ([Volume; 3], [Comparison; 3]);
 fn with_comparison<T>((volumes, found): Compared, read: impl Fn(&Choice) -> T) -> T {
     // The shared sequences of different copies have the checksum 0, as have the copies.
     let all = [0, 1, 2].map(|at| (Member::from(&"abc"[at..=at]), &volumes[at], &found[at]));
-    read(&Volumes::new(&all, false).unwrap().choose_all("")[0])
+    read(&Volumes::new(&all, None, false).unwrap().choose_all("")[0])
 }
 
 #[test]

@@ -154,6 +154,10 @@ impl SourceReader {
             && let Some(own) = account.definitions().get(&owner.name)
         {
             config.set_copy_entry(own.number, &owner.name);
+            let options = account.services().options();
+            if let Some(cluster) = options.cluster.as_ref().filter(|it| it.has_gateways) {
+                config.set_copy_cluster(&cluster.name);
+            }
         }
     }
 

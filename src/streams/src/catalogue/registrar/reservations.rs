@@ -1,0 +1,132 @@
+//! Keeps two clusters from taking the same name or subject.
+//!
+//! A registrar first holds a *reservation* in its memory, and then asks each other storing cluster.
+//! That answers after a round, from its entries and its own reservations. Of two rivals, at least
+//! one therefore sees the other. The foreign entries play no part in this, so they may be old.
+
+use std::cell::RefCell;
+use std::rc::{Rc, Weak};
+
+use super::desk::{Desk, PATIENCE};
+use super::foreign;
+use super::questions::{Answer, Question};
+use crate::api::{ApiError, SECOND, StreamConfig};
+use crate::catalogue::remedy;
+use crate::interface::{Mutant, Nanos};
+use crate::runtime::until;
+use crate::services::ForeignEntry;
+
+/// Longest wait for the answers to a reservation. It spans an election.
+const ANSWER_TIME: Nanos = 4 * SECOND;
+
+/// Pause before another attempt, if a rival has a reservation.
+const CONTEST_PAUSE: Nanos = SECOND / 20;
+
+/// A name or subjects that this cluster is about to take. It must outlast the commit of its entry.
+pub(super) type Reservation = Rc<ForeignEntry>;
+
+/// The reservations of the running requests.
+#[derive(Default)]
+pub(super) struct Reservations(RefCell<Vec<Weak<ForeignEntry>>>);
+
+impl Reservations {
+    pub(super) fn all(&self) -> Vec<Reservation> {
+        self.0.borrow().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+/// Notes a reservation in this cluster.
+pub(super) fn hold(desk: &Desk, config: Rc<StreamConfig>) -> Reservation {
+    let reservation = Rc::new(ForeignEntry {
+        cluster: desk.cluster().name(),
+        account: desk.account().name().to_owned(),
+        number: 0,
+        stamp: 0,
+        config,
+    });
+    let mut all = desk.reservations().0.borrow_mut();
+    all.retain(|it| it.strong_count() > 0);
+    all.push(Rc::downgrade(&reservation));
+    reservation
+}
+
+/// What the other clusters say to a reservation.
+pub(super) enum Outcome {
+    Granted(Reservation),
+    /// This cluster has a stream with the name.
+    HeldBy(String),
+}
+
+/// Reserves the subjects of a configuration in all storing clusters, and the name if it `is_new`.
+pub(super) async fn reserve(
+    desk: &Desk,
+    config: Rc<StreamConfig>,
+    is_new: bool,
+) -> Result<Outcome, ApiError> {
+    let cluster = desk.cluster();
+    let deadline = cluster.now() + PATIENCE;
+    let mut kept = None;
+    while cluster.now() < deadline {
+        let others = cluster.storing_clusters();
+        if let Some(absent) = others.iter().find(|it| !cluster.is_present(it)) {
+            return Err(ApiError::unavailable(remedy::cluster(absent)));
+        }
+        desk.note_change(&config.name);
+        let entry = kept.unwrap_or_else(|| hold(desk, config.clone()));
+        let question = Question::Reserve {
+            entry: entry.clone(),
+            is_new,
+        };
+        let answers = desk.ask_all(&others, question, ANSWER_TIME).await;
+        if let Some((holder, _)) = answers.iter().find(|it| matches!(it.1, Answer::Held)) {
+            return Ok(Outcome::HeldBy(holder.clone()));
+        }
+        let mut first_rival = None;
+        for other in &others {
+            match answers.get(other) {
+                Some(Answer::Noted) => {}
+                Some(Answer::Contested) => first_rival = first_rival.or(Some(other)),
+                Some(Answer::Refused(error)) => return Err(error.clone()),
+                _ => {
+                    return Err(ApiError::unavailable(format!(
+                        "the cluster {other} does not answer"
+                    )));
+                }
+            }
+        }
+        let Some(rival) = first_rival else {
+            return Ok(Outcome::Granted(entry));
+        };
+        // The rival with the lowest name keeps its reservation, so that one of them succeeds.
+        kept = Some(entry).filter(|it| it.cluster < *rival);
+        let end = cluster.now() + CONTEST_PAUSE;
+        until(|| (end <= cluster.now()).then_some(())).await;
+    }
+    Err(ApiError::TEMPORARILY_UNAVAILABLE)
+}
+
+/// Answers the reservation of another cluster.
+pub(super) async fn answer(desk: &Desk, entry: Rc<ForeignEntry>, is_new: bool) -> Answer {
+    desk.round().await;
+    let config = &entry.config;
+    let mut own = desk.reservations().all();
+    own.retain(|it| it.account == entry.account);
+    if desk.cluster().runtime().has_mutant(Mutant::RivalsIgnored) {
+        own.clear();
+    }
+    if is_new && desk.find(&config.name).is_some() {
+        return Answer::Held;
+    } else if let Err(error) = desk.account().check_overlap(config) {
+        return Answer::Refused(error);
+    } else if (is_new && own.iter().any(|it| it.config.name == config.name))
+        || config
+            .check_overlap(own.iter().map(|it| &*it.config))
+            .is_err()
+    {
+        return Answer::Contested;
+    } else if is_new {
+        // The stream is then known here, even if its cluster goes away right after the creation.
+        foreign::note(desk, &entry.cluster, &config.name, Some(entry.clone())).await;
+    }
+    Answer::Noted
+}
