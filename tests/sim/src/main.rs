@@ -8,7 +8,7 @@ use gnatsd_sim::{MUTANTS, Moment, Options, Search, Summary, mutant_named, run, r
 const USAGE: &str = "\
 usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant NAME | --mutants]
        gnatsd-sim --seed N [--mutant NAME] [--trace]
-       gnatsd-sim --clusters | --leaves | --accounts | --pressure | --slow-lines [--seeds N | --seed N [--trace]] [--mutant NAME]
+       gnatsd-sim --clusters | --leaves | --gateways | --accounts | --pressure | --slow-lines [--seeds N | --seed N [--trace]] [--mutant NAME]
        gnatsd-sim --search [--minutes N | --seeds N | --seed N] [--from N]
 
   --seeds N      worlds to run (1000)
@@ -20,6 +20,7 @@ usage: gnatsd-sim [--seeds N] [--from N] [--threads N] [--failures N] [--mutant 
   --seed N       this world alone
   --clusters     simulate several servers and a network with faults
   --leaves       like --clusters, with trees of leaf nodes
+  --gateways     like --leaves, with several clusters; combines with --accounts and --slow-lines
   --accounts     simulate accounts with imports and mappings, on 1 to 3 servers
   --pressure     simulate replies through imports for a slow requester
   --slow-lines   simulate bursts over a slow or stuck line between servers
@@ -83,6 +84,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
                 args.options.clusters = true;
                 args.options.leaves = true;
             }
+            "--gateways" => args.options.gateways = true,
             "--moves" => args.options.moves = true,
             "--accounts" => args.options.accounts = true,
             "--pressure" => args.options.pressure = true,
@@ -109,7 +111,8 @@ fn check_combination(args: &Args) -> Result<(), String> {
     }
     let options = &args.options;
     let is_for_one_server = options.shards.is_some() || options.stop.or(options.reload).is_some();
-    if options.clusters && (is_for_one_server || args.search || args.all_mutants) {
+    let has_servers = options.clusters || options.gateways;
+    if has_servers && (is_for_one_server || args.search || args.all_mutants) {
         return Err("a cluster has no --shards, --stops, --reloads, --search or --mutants".into());
     }
     if options.accounts
@@ -122,9 +125,12 @@ fn check_combination(args: &Args) -> Result<(), String> {
     }
     let is_other = options.clusters || options.accounts || args.search || args.all_mutants;
     if options.slow_lines && (is_other || is_for_one_server || options.pressure) {
-        return Err("--slow-lines combines only with --split, --moves and --mutant".into());
+        return Err(
+            "--slow-lines combines only with --gateways, --split, --moves and --mutant".into(),
+        );
     }
-    if options.pressure && (is_other || options.split || options.stop.or(options.reload).is_some())
+    if options.pressure
+        && (is_other || has_servers || options.split || options.stop.or(options.reload).is_some())
     {
         return Err("--pressure combines only with --shards and --mutant".into());
     }
@@ -261,10 +267,15 @@ fn print_summary(args: &Args, summary: &Summary) {
         println!(
             "promised: {copies} copies, {group_messages} queue messages, {statuses} statuses; imported: {streamed} by streams, {requests} requests, {replies} replies"
         );
-    } else if args.options.clusters {
+    } else if args.options.clusters || args.options.gateways && !args.options.slow_lines {
         println!(
             "{} dials, {} lost routes; promised: {copies} copies to other servers, {group_messages} queue messages, {statuses} statuses",
             tally.dials, tally.lost_routes
         );
+        if let [copies @ (1..), group_messages, replies] = tally.between_regions {
+            println!(
+                "between regions: {copies} copies, {group_messages} queue messages, {replies} replies to new inboxes"
+            );
+        }
     }
 }

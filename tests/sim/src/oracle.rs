@@ -37,8 +37,10 @@ struct Judge<'a> {
     received: Vec<Vec<(MsgId, Tick)>>,
     /// Time from which the members of queue groups on other servers may have been unreachable.
     routes_fail_from: Tick,
-    /// Whether a message may reach a subscription twice or late through a tree of leaves.
+    /// Whether a message may reach a subscription twice through a tree of leaves.
     has_two_ways: &'a dyn Fn(&Msg) -> bool,
+    /// Whether later messages may overtake a message on another connection between servers.
+    may_be_late: &'a dyn Fn(&Msg) -> bool,
     findings: Vec<Finding>,
 }
 
@@ -76,17 +78,19 @@ pub fn judge(history: &History) -> Vec<Finding> {
 /// Checks the history of a cluster for the faults that no failure of the network excuses: messages
 /// that are repeated, reordered, changed or unexpected, and operations without a response. Routes
 /// may be lost from the time `routes_fail_from`. A message that `has_two_ways` to a subscription
-/// may arrive twice or late.
+/// may arrive twice, and one that `may_be_late` out of order.
 pub(crate) fn judge_received(
     history: &History,
     routes_fail_from: Tick,
     has_two_ways: &dyn Fn(&Msg) -> bool,
+    may_be_late: &dyn Fn(&Msg) -> bool,
 ) -> Vec<Finding> {
     let mut judge = Judge::new(history);
     // A publisher's server does not confirm that the other servers have handled a message.
     judge.confirmed.fill(NEVER);
     judge.routes_fail_from = routes_fail_from;
     judge.has_two_ways = has_two_ways;
+    judge.may_be_late = may_be_late;
     for sub in 0..history.subs.len() {
         judge.check_received(sub);
     }
@@ -118,6 +122,7 @@ impl<'a> Judge<'a> {
             received: Vec::new(),
             routes_fail_from: NEVER,
             has_two_ways: &|_| false,
+            may_be_late: &|_| false,
             findings: Vec::new(),
         };
         let mut by_subject = vec![Vec::new(); names];
@@ -481,7 +486,7 @@ impl<'a> Judge<'a> {
             if let Some((before, before_pos)) = last[from]
                 && before_pos > pos
             {
-                if (self.has_two_ways)(&self.history.msgs[msg]) {
+                if (self.may_be_late)(&self.history.msgs[msg]) {
                     continue;
                 }
                 let text = format!(

@@ -61,6 +61,7 @@ fn flags(options: &Options) -> String {
     clusters
         .into_iter()
         .chain(options.leaves.then(|| " --leaves".to_owned()))
+        .chain(options.gateways.then(|| " --gateways".to_owned()))
         .chain(accounts)
         .chain(options.pressure.then(|| " --pressure".to_owned()))
         .chain(options.slow_lines.then(|| " --slow-lines".to_owned()))
@@ -96,7 +97,7 @@ impl Runner {
             crate::cluster::run_slow_line(seed, options, stacks).map_err(|finding| vec![finding])
         } else if options.pressure {
             pressure::run(seed, options).map_err(|finding| vec![finding])
-        } else if options.clusters {
+        } else if options.clusters || options.gateways {
             Cluster::new(seed, options, stacks).run()
         } else {
             World::new(seed, options, stacks).run(stacks)

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use gnatsd_core::engine::held::Suspended;
 use gnatsd_core::engine::{Address, EngineConfig, Move, Mutant, NewConnection};
-use gnatsd_core::leaf::HubDial;
 use gnatsd_core::link::members::{RouteCommand, RouteEvent};
 use gnatsd_core::link::{LinkCommand, LinkEvent};
 use gnatsd_core::meter::take_steps;
 use gnatsd_core::port::PortKind;
-use gnatsd_core::route::{DialId, Task};
+use gnatsd_core::route::{self, DialId, Task};
 use gnatsd_core::time::Time;
 
 use crate::lanes::Lanes;
@@ -41,6 +40,8 @@ pub(crate) enum Control {
     OpenToHub(SocketId, NewConnection),
     /// A connection to a hub could not be opened.
     FailedHubDial(DialId),
+    /// A connection to another region could not be opened.
+    FailedGatewayDial(DialId),
     /// The name of other servers was resolved. An unknown name has no addresses.
     Resolved(DialId, Vec<SocketAddr>),
     /// A new configuration was sent to all shards. The value is an index into [`Shared::rollouts`].
@@ -132,16 +133,16 @@ pub(crate) struct Sleep {
 pub(crate) struct RouteState {
     /// Lookups and dials that the network has not started yet.
     pub(crate) tasks: Vec<Task>,
-    /// Dials of hubs that the network has not started yet.
-    pub(crate) hub_dials: Vec<HubDial>,
+    /// Dials of hubs and of other regions that the network has not started yet.
+    pub(crate) remote_dials: Vec<(DialId, route::Address)>,
     /// Subjects of each connection in `registered` when the shard last slept. Only in a tree.
     pub(crate) interest: BTreeMap<SocketId, Vec<Box<[u8]>>>,
-    /// Socket of each registered route, with the id of the other server. Established leaf
-    /// connections follow, without an id.
+    /// Socket of each registered route, with the id of the other server. Established leaf and
+    /// gateway connections follow, without an id.
     pub(crate) registered: Vec<(SocketId, String)>,
     /// Number of times that `registered` has changed.
     pub(crate) changes: u64,
-    /// Number of messages that leaf connections have dropped, and whether a page would show it.
+    /// Number of messages that were dropped on their way out, and whether a page would show it.
     pub(crate) drops: (u64, bool),
 }
 
@@ -253,6 +254,8 @@ impl Shared {
         let id = self.sockets.all.len();
         self.sockets.all.push(socket);
         let cid = id as u64 + 1;
+        // A gateway has interest before it is registered.
+        self.routes.changes += u64::from(opening.kind == PortKind::Gateway);
         let control = match opening.kind == PortKind::Leaf && opening.dial.is_some() {
             true => Control::OpenToHub,
             false => Control::Open,

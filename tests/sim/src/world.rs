@@ -42,6 +42,9 @@ pub struct Options {
     pub clusters: bool,
     /// Whether leaf connections join those servers to a tree. It needs `clusters`.
     pub leaves: bool,
+    /// Whether the servers are in several clusters that gateways join. It takes the place of
+    /// `clusters`, and combines with `accounts` and `slow_lines`.
+    pub gateways: bool,
     /// Whether to simulate several accounts, on one to three servers.
     pub accounts: bool,
     /// Whether to simulate a service that answers faster than its requester reads.
@@ -129,6 +132,9 @@ pub struct Tally {
     /// Number of deliveries to other servers, of deliveries to queue groups and of statuses 503
     /// that a cluster had promised.
     pub promised: [u64; 3],
+    /// Number of promised deliveries to other regions, of those to queue groups with members in
+    /// other regions, and of replies from there to new inboxes.
+    pub between_regions: [u64; 3],
     /// Number of promised deliveries through a stream import, of requests through a service import,
     /// and of their replies.
     pub imported: [u64; 3],
@@ -158,6 +164,8 @@ impl Tally {
         self.lost_routes += other.lost_routes;
         self.checked_interest += other.checked_interest;
         self.promised = std::array::from_fn(|at| self.promised[at] + other.promised[at]);
+        self.between_regions =
+            std::array::from_fn(|at| self.between_regions[at] + other.between_regions[at]);
         self.imported = std::array::from_fn(|at| self.imported[at] + other.imported[at]);
         self.splits = std::array::from_fn(|at| self.splits[at] + other.splits[at]);
         self.coverage.add(&other.coverage);

@@ -165,8 +165,28 @@ impl Judge<'_> {
             for at in lossy_groups {
                 places[at].is_due = false;
             }
+            for place in places[start..].iter_mut().filter(|it| it.queue.is_some()) {
+                place.is_due &= !self.has_dead_end(msg, place);
+            }
         }
         places
+    }
+
+    /// Returns whether a region may lose its last member of a queue group while it has a message
+    /// for that. Only the server of the publisher sends to other regions.
+    fn has_dead_end(&self, msg: &Msg, place: &Place) -> bool {
+        let record = self.record;
+        let members = place.takers.iter().map(|&(sub, _)| &record.subs[sub]);
+        let rest = record.rest_after(msg.sent);
+        let mut leaving = members.clone().filter(|it| it.ended.min(it.expired) < rest);
+        leaving.any(|sub| {
+            let takes_over = |other: &Sub| {
+                record.region(other.conn) == record.region(sub.conn)
+                    && self.must_get(msg, other)
+                    && (other.conn != msg.conn || record.conns[msg.conn].has_echo)
+            };
+            record.regions.iter().any(|&it| it != 0) && !members.clone().any(takes_over)
+        })
     }
 
     /// Checks that the copies of a message fit one of its `fates`.

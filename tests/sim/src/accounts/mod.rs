@@ -105,7 +105,10 @@ impl<'a> Simulation<'a> {
             true => plot::random_version(&rules, &mut rng),
             false => plot::everything(&rules),
         };
-        let servers = *rng.pick(&[1, 1, 2, 3]);
+        let servers = *rng.pick(match options.gateways {
+            true => &[2, 3, 3, 4],
+            false => &[1, 1, 2, 3],
+        });
         let seat = |at| Seat {
             account: at % rules.names.len(),
             server: rng.below(servers),
@@ -125,6 +128,7 @@ impl<'a> Simulation<'a> {
             .shared(0)
             .trace(format_args!("{rules:?}, {version:?}"));
         let (mut record, began, seen) = (Record::default(), 0, 0);
+        record.regions = (0..servers).map(|server| stage.region(server)).collect();
         record.epochs.resize_with(servers, || {
             vec![Epoch {
                 version,

@@ -83,6 +83,8 @@ pub(super) struct Record {
     pub(super) msgs: Vec<Msg>,
     /// Epochs of each server.
     pub(super) epochs: Vec<Vec<Epoch>>,
+    /// Region of each server.
+    pub(super) regions: Vec<usize>,
     /// Times at which nothing could run.
     pub(super) rests: Vec<Tick>,
 }
@@ -92,6 +94,10 @@ impl Record {
     pub(super) fn tick(&mut self) -> Tick {
         self.clock += 1;
         self.clock
+    }
+
+    pub(super) fn region(&self, conn: ConnId) -> usize {
+        self.regions[self.conns[conn].server]
     }
 
     /// Returns the first rest after `time`.

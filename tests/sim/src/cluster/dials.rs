@@ -9,7 +9,7 @@ use gnatsd_core::route::{DialId, Lookup, Task};
 use gnatsd_core::time::Time;
 
 use super::Cluster;
-use super::names::LEAF_PORT;
+use super::names::{GATEWAY_PORT, LEAF_PORT};
 use super::network::End;
 use super::process::ProcessId;
 use crate::history::Fault;
@@ -28,7 +28,7 @@ const DIALS_MAX: usize = 40;
 #[derive(Debug)]
 enum Request {
     Resolve(Lookup),
-    /// The port tells whether the connection is a route or goes to a hub.
+    /// The port tells whether the connection is a route, a gateway or goes to a hub.
     Dial(DialId, SocketAddr),
 }
 
@@ -36,6 +36,7 @@ enum Request {
 fn failure(id: DialId, address: SocketAddr) -> Control {
     match address.port() {
         LEAF_PORT => Control::FailedHubDial(id),
+        GATEWAY_PORT => Control::FailedGatewayDial(id),
         _ => Control::FailedDial(id),
     }
 }
@@ -60,11 +61,11 @@ impl Cluster<'_> {
             Task::Resolve(lookup) => Request::Resolve(lookup),
             Task::Dial(dial) => Request::Dial(dial.id, dial.address),
         });
-        let hub_dials = std::mem::take(&mut server.shared.borrow_mut().routes.hub_dials);
-        let hub_dials = hub_dials
+        let remote_dials = std::mem::take(&mut server.shared.borrow_mut().routes.remote_dials);
+        let remote_dials = remote_dials
             .iter()
-            .map(|dial| Request::Dial(dial.id, dial.url.address.socket().expect("an IP address")));
-        for task in tasks.chain(hub_dials) {
+            .map(|(id, address)| Request::Dial(*id, address.socket().expect("an IP address")));
+        for task in tasks.chain(remote_dials) {
             let target = match &task {
                 Request::Resolve(lookup) => lookup.name.host.clone(),
                 Request::Dial(_, address) => address.ip().to_string(),
@@ -158,21 +159,23 @@ impl Cluster<'_> {
             let finding = self.processes[own].finding(Fault::TooManyDials, &text);
             self.findings.push(finding);
         }
-        let is_leaf = port == LEAF_PORT;
-        if is_leaf {
-            self.record_way(own, other);
+        let kind = match port {
+            LEAF_PORT => PortKind::Leaf,
+            GATEWAY_PORT => PortKind::Gateway,
+            _ => PortKind::Route,
+        };
+        match kind {
+            PortKind::Leaf => self.record_way(own, other),
+            PortKind::Gateway => self.record_gateway(own, other),
+            _ => {}
         }
         let sides = [(own, other, Some(dial)), (other, own, None)];
         let ends = sides.map(|(process, peer, dial)| {
             let port = if dial.is_some() { port } else { 40_000 };
             let opening = NewConnection {
                 dial,
-                kind: if is_leaf {
-                    PortKind::Leaf
-                } else {
-                    PortKind::Route
-                },
-                is_greeted: is_leaf,
+                kind,
+                is_greeted: kind == PortKind::Leaf,
                 ..NewConnection::new(0, self.processes[peer].address.into(), port)
             };
             let [arrived_max, unread_max] = [0; 2].map(|_| *self.rng.pick(self.socket_sizes));
@@ -186,6 +189,6 @@ impl Cluster<'_> {
         self.trace(format_args!(
             "link between hosts and connections {a:?} {b:?}"
         ));
-        self.network.add_link(ends);
+        self.network.add_link(ends, kind == PortKind::Gateway);
     }
 }

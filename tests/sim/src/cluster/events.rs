@@ -23,7 +23,11 @@ impl Cluster<'_> {
         }
         let is_harmless = matches!(
             event,
-            Event::Start { .. } | Event::UpdateNames(_) | Event::Act(..) | Event::CheckMesh
+            Event::Start { .. }
+                | Event::UpdateNames(_)
+                | Event::DelayInterest(..)
+                | Event::Act(..)
+                | Event::CheckMesh
         );
         if self.plan.severity == Severity::Severe && !is_harmless {
             self.routes_fail_from = self.routes_fail_from.min(self.history.now());
@@ -44,6 +48,7 @@ impl Cluster<'_> {
                     }
                 }
             }
+            Event::DelayInterest(host, time) => self.delay_interest(host, time),
             Event::Break(host, damage) => self.break_link(host, damage),
             Event::Reload(host, routes) => self.reload(host, routes),
             Event::Act(client, actions) => {

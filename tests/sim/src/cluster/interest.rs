@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::Cluster;
 use super::network::End;
 use super::promises::has_ended;
+use super::regions::WRAPPING_TIME;
 use super::rests::Rest;
 use super::tree::DENIED;
 use crate::history::{Fault, Finding};
@@ -36,6 +37,7 @@ impl Cluster<'_> {
                 let wanted = self.subjects_behind(rest, link.id, end);
                 let stale = known
                     .difference(&wanted)
+                    .filter(|it| !self.may_be_wrapped(it))
                     .map(|it| (Fault::StaleInterest, "keeps", it));
                 // Either end may apply a deny list.
                 let missing = wanted.difference(&known).filter(|&&it| it != DENIED);
@@ -57,6 +59,19 @@ impl Cluster<'_> {
             let fault = Fault::StaleInterest;
             self.findings.push(Finding { fault, text });
         }
+    }
+
+    /// Returns whether `subject` is the reply subject of a request that may have just crossed a
+    /// gateway. It then counts as interest of the requester's region.
+    fn may_be_wrapped(&self, subject: &str) -> bool {
+        let history = &self.history;
+        let mut requests = history.msgs.iter();
+        let request = requests.rfind(|msg| msg.reply.is_some_and(|it| history.name(it) == subject));
+        request.is_some_and(|request| {
+            let mut rests = self.rests.iter();
+            let arrival = rests.find(|rest| rest.is_calm && rest.tick >= request.sent);
+            self.plan.has_gateways() && arrival.is_none_or(|it| self.now < it.time + WRAPPING_TIME)
+        })
     }
 
     /// Returns the subjects of the subscriptions that the server at `end` reaches through `link`.

@@ -88,7 +88,7 @@ impl Cluster<'_> {
     }
 
     /// Checks that each server has one working route to each server that it can know, and no other.
-    /// A leaf must also have one connection to a hub.
+    /// A leaf must also have one connection to a hub, and the server of a region its gateways.
     pub(super) fn check_mesh(&mut self) {
         self.is_quiet = true;
         let running: Vec<ProcessId> = self.running.iter().flatten().copied().collect();
@@ -99,6 +99,7 @@ impl Cluster<'_> {
                 let mut links = self.network.links.iter();
                 let has_route = links.any(|link| {
                     pair(link.ends[0].process, link.ends[1].process) == pair(a, b)
+                        && !link.is_gateway
                         && link.is_intact()
                         && self.is_only_route(link)
                 });
@@ -117,6 +118,7 @@ impl Cluster<'_> {
             }
         }
         for process in running {
+            working[process] += self.check_gateways(process);
             let server = &self.processes[process];
             let mut listed = self.plan.hosts[server.host].hubs.iter();
             if hubs[process] != usize::from(listed.any(|&hub| self.running[hub].is_some())) {

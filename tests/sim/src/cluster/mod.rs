@@ -5,6 +5,7 @@
 //!
 //!            dials, names: open the links of the network
 //!            tree:         joins servers and clusters with leaf connections
+//!            regions:      joins clusters with gateways
 //!            two_ways:     finds the messages that a tree may repeat
 //!            rests:        records which routes are in place
 //!            promises:     checks the deliveries and the statuses 503
@@ -32,6 +33,7 @@ mod network;
 mod plan;
 mod process;
 mod promises;
+mod regions;
 mod rests;
 mod slow_line;
 mod stage;
@@ -60,7 +62,7 @@ pub use hosts::Hosts;
 use names::Names;
 use network::Network;
 pub use plan::Damage;
-use plan::{Event, HOSTS_MAX, Plan, SHARDS_MAX};
+use plan::{Event, HOSTS_MAX, HostId, Plan, SHARDS_MAX};
 use process::{Process, ProcessId};
 use rests::Rest;
 pub(crate) use slow_line::run_slow_line;
@@ -114,6 +116,12 @@ pub(crate) struct Cluster<'a> {
     last_hub_links: [Option<(ProcessId, ProcessId)>; HOSTS_MAX],
     /// Times of the messages that may have been on their way when a leaf got another way.
     two_ways: Vec<RangeInclusive<Tick>>,
+    /// Each host that has had a gateway connection, with the region at its other end.
+    reached_regions: BTreeSet<(HostId, HostId)>,
+    /// Times of the messages that may have been on their way when a gateway was replaced.
+    overtaken: Vec<RangeInclusive<Tick>>,
+    /// Time on the clock for each tick of the history, up to the last step of a client.
+    tick_times: Vec<Time>,
     /// Whether the quiet time after the last fault has passed.
     is_quiet: bool,
     findings: Vec<Finding>,
@@ -124,7 +132,7 @@ impl<'a> Cluster<'a> {
     /// Plans the cluster of a seed. `stacks` lends call stacks to the shards.
     pub(crate) fn new(seed: u64, options: &Options, stacks: &'a mut Vec<DefaultStack>) -> Self {
         let mut rng = Rng::new(seed);
-        let plan = timeline::create_plan(rng.split(), options.leaves);
+        let plan = timeline::create_plan(rng.split(), options);
         Cluster::with_plan(rng, plan, options, stacks)
     }
 
@@ -162,6 +170,9 @@ impl<'a> Cluster<'a> {
             routes_fail_from: NEVER,
             last_hub_links: [None; HOSTS_MAX],
             two_ways: Vec::new(),
+            reached_regions: BTreeSet::new(),
+            overtaken: Vec::new(),
+            tick_times: Vec::new(),
             is_quiet: false,
             findings: Vec::new(),
             tally: Tally::default(),
@@ -189,13 +200,13 @@ impl<'a> Cluster<'a> {
             &self.history,
             self.routes_fail_from,
             &|msg| self.has_two_ways(msg),
+            &|msg| self.may_be_late(msg),
         ));
-        let (promised, broken) = promises::judge(&self);
-        findings.extend(broken);
-        self.tally.promised = promised;
-        self.tally.count_history(&self.history);
+        let mut tally = self.tally;
+        findings.extend(promises::judge(&self, &mut tally));
+        tally.count_history(&self.history);
         if findings.is_empty() {
-            Ok(self.tally)
+            Ok(tally)
         } else {
             Err(findings)
         }
@@ -284,6 +295,8 @@ impl<'a> Cluster<'a> {
             }
             Actor::Client(at) if at < self.clients.len() => {
                 self.step_client(at, process_on(self.plan.clients[at].0));
+                self.tick_times
+                    .resize(self.history.now() as usize + 1, self.now);
             }
             Actor::Client(_) => {
                 for &(link, from) in due {

@@ -2,6 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use gnatsd_core::dial::ServerUrl;
+use gnatsd_core::route::Address;
+
 use super::plan::HostId;
 use crate::rng::Rng;
 
@@ -9,6 +12,8 @@ use crate::rng::Rng;
 pub(super) const ROUTE_PORT: u16 = 6222;
 /// Port on which the servers of a tree accept leaves.
 pub(super) const LEAF_PORT: u16 = 7422;
+/// Port on which the servers of a region accept gateways.
+pub(super) const GATEWAY_PORT: u16 = 7222;
 /// Name that stands for all hosts.
 pub(super) const ALL_HOSTS: &str = "bus";
 
@@ -20,6 +25,19 @@ pub(super) fn of_host(host: HostId) -> String {
 /// Returns the address that a host has at the start.
 pub(super) fn first_address(host: HostId) -> Ipv4Addr {
     Ipv4Addr::new(10, 0, 0, u8::try_from(host + 10).expect("few hosts"))
+}
+
+/// Returns the URL of a port at the first address of a host.
+pub(super) fn url_of(host: HostId, port: u16) -> ServerUrl {
+    ServerUrl {
+        address: Address {
+            host: first_address(host).to_string(),
+            port,
+        },
+        requires_tls: false,
+        websocket_path: None,
+        credentials: None,
+    }
 }
 
 /// Addresses of the hosts, and what the name service knows of them.

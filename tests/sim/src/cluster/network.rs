@@ -58,6 +58,11 @@ impl End {
             .any(|it| it.0 == self.socket)
     }
 
+    /// Returns whether the server has not ended this connection.
+    pub(super) fn is_open(&self) -> bool {
+        self.socket().ended.is_none()
+    }
+
     fn socket(&self) -> Ref<'_, Socket> {
         Ref::map(self.shared.borrow(), |s| &s.sockets.all[self.socket])
     }
@@ -86,6 +91,8 @@ pub(super) struct Link {
     pub(super) id: usize,
     /// The end that has dialled, and the end that has accepted.
     pub(super) ends: [End; 2],
+    /// Whether the link joins two regions. Messages then go only from its first end.
+    pub(super) is_gateway: bool,
     /// Whether the link has been the only route between its servers at a rest.
     pub(super) is_established: bool,
 }
@@ -202,12 +209,13 @@ impl Network {
         self.blocked_until = [[Time::ZERO; HOSTS_MAX]; HOSTS_MAX];
     }
 
-    pub(super) fn add_link(&mut self, ends: [End; 2]) {
+    pub(super) fn add_link(&mut self, ends: [End; 2], is_gateway: bool) {
         self.links.retain(|link| !link.is_over());
         self.links_total += 1;
         self.links.push(Link {
             id: self.links_total,
             ends,
+            is_gateway,
             is_established: false,
         });
     }

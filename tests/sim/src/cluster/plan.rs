@@ -96,6 +96,8 @@ pub(super) enum Event {
         shard: Option<usize>,
         time: Duration,
     },
+    /// The interest that the region of a host announces to the others is delayed for some time.
+    DelayInterest(HostId, Duration),
     /// A random connection between a host and another one is damaged.
     Break(HostId, Damage),
     /// A server reloads its options, with these `routes` and another address for clients.
@@ -129,6 +131,9 @@ pub(super) struct Plan {
     pub(super) severity: Severity,
     /// Whether `routes` lists single hosts by name. Only then can their addresses change.
     pub(super) has_host_names: bool,
+    /// Whether each server of a region lists all servers of the others. Otherwise only the first
+    /// server of each region has an entry, which names host 0.
+    pub(super) lists_all_regions: bool,
     /// Option `ping_interval` of the routes.
     pub(super) ping_interval: Duration,
     pub(super) hosts: Vec<HostOptions>,
@@ -151,7 +156,8 @@ impl Plan {
     pub(super) fn with_leaves(rng: &mut Rng) -> Self {
         let count = *rng.pick(&[2, 3, 3, 4, 4, HOSTS_MAX]);
         let mut plan = Plan::with_hosts(rng, count);
-        plan.make_tree(rng);
+        plan.remove_sites(rng);
+        plan.add_sites(rng, 0);
         plan
     }
 
@@ -177,6 +183,7 @@ impl Plan {
                 _ => Severity::Severe,
             },
             has_host_names,
+            lists_all_regions: true,
             ping_interval: Duration::from_secs(*rng.pick(&[5, 30, 30, 30, 120, 120])),
             hosts,
             sites: vec![Site {

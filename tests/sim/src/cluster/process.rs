@@ -10,13 +10,15 @@ use std::time::Duration;
 use corosensei::stack::DefaultStack;
 use gnatsd_core::auth::AuthRules;
 use gnatsd_core::engine::{ClusterConfig, EngineConfig, PortRules, Setup, Timeouts};
+use gnatsd_core::gateway::GatewayConfig;
 use gnatsd_core::leaf::LeafConfig;
 use gnatsd_core::port::PortKind;
+use gnatsd_core::proto::gateway::GatewayInfo;
 use gnatsd_core::proto::route::{ChannelOffer, RouteInfo};
 use gnatsd_core::route::{Address, MeshConfig, RouteUrl};
 use gnatsd_core::time::Time;
 
-use super::names::{self, ALL_HOSTS, ROUTE_PORT};
+use super::names::{self, ALL_HOSTS, GATEWAY_PORT, ROUTE_PORT};
 use super::plan::{HostId, Plan, RouteEntry, SHARDS_MAX};
 use crate::history::{Fault, Finding, History};
 use crate::rng::Rng;
@@ -29,8 +31,8 @@ use crate::world::{self, Options, Tally};
 const OPERATION_BYTES_MAX: usize = 4 * 1024;
 /// Time for which a route may accept no data.
 const ROUTE_WRITE_DEADLINE: Duration = Duration::from_secs(10);
-/// Time in which a leaf must log in.
-const LEAF_LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time in which a leaf or the server of another region must log in.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Index of a server in the order of the starts. A restart creates another one.
 pub(super) type ProcessId = usize;
@@ -49,6 +51,18 @@ pub(super) struct Process {
     reloads: usize,
     /// Options without those of the routes.
     pub(super) base_config: EngineConfig,
+}
+
+/// Adds a port for other servers that needs no credentials.
+fn add_port(config: &mut EngineConfig, kind: PortKind) {
+    *config.other_ports.slot(kind) = Some(PortRules {
+        info: config.info.clone(),
+        auth: AuthRules {
+            timeout: LOGIN_TIMEOUT,
+            ..AuthRules::default()
+        },
+        timeouts: Timeouts::of(&config.limits),
+    });
 }
 
 impl Process {
@@ -173,14 +187,14 @@ impl Process {
             },
             ..ClusterConfig::default()
         });
-        if plan.has_leaves() {
-            self.add_leaf_options(plan, &mut config);
+        if plan.has_several_sites() {
+            self.add_site_options(plan, &mut config);
         }
         config
     }
 
-    /// Adds the names, the port for leaves and the remote of a server in a tree.
-    fn add_leaf_options(&self, plan: &Plan, config: &mut EngineConfig) {
+    /// Adds the names of a server in one of several sites, and the connections to the others.
+    fn add_site_options(&self, plan: &Plan, config: &mut EngineConfig) {
         let site = plan.site(self.host);
         config.info.server_id.clone_from(&self.server_id);
         config.info.server_name = match plan.hosts[self.host].has_cluster_name {
@@ -190,25 +204,47 @@ impl Process {
         config.cluster.take_if(|_| site.hosts.len() == 1);
         if let Some(ClusterConfig { info, .. }) = &mut config.cluster {
             if !info.cluster_dynamic {
-                info.cluster = format!("site{}", site.hosts.start);
+                info.cluster = site.name();
             }
             info.lnoc = true;
             info.lnocu = true;
             info.ln = true;
             config.info.cluster.clone_from(&info.cluster);
         }
-        *config.other_ports.slot(PortKind::Leaf) = Some(PortRules {
-            info: config.info.clone(),
-            auth: AuthRules {
-                timeout: LEAF_LOGIN_TIMEOUT,
-                ..AuthRules::default()
+        if site.is_region {
+            self.add_gateway_options(plan, config);
+        }
+        if plan.has_leaves() {
+            add_port(config, PortKind::Leaf);
+            config.leaves = Some(LeafConfig {
+                remotes: Vec::from_iter(plan.remote(self.host).map(Arc::new)),
+                reconnect_delay: Duration::from_millis(site.reconnect_millis),
+                ..LeafConfig::default()
+            });
+        }
+    }
+
+    fn add_gateway_options(&self, plan: &Plan, config: &mut EngineConfig) {
+        let gateway_url = format!("{}:{GATEWAY_PORT}", self.address);
+        if let Some(cluster) = &mut config.cluster {
+            cluster.info.gateway_url.clone_from(&gateway_url);
+        }
+        config.info.cluster = plan.site(self.host).name();
+        add_port(config, PortKind::Gateway);
+        config.gateway = Some(GatewayConfig {
+            info: GatewayInfo {
+                server_id: self.server_id.clone(),
+                server_name: config.info.server_name.clone(),
+                headers: true,
+                gateway: config.info.cluster.clone(),
+                gateway_url,
+                gateway_nrp: true,
+                gateway_iom: true,
+                via: true,
+                ..GatewayInfo::default()
             },
-            timeouts: Timeouts::of(&config.limits),
-        });
-        config.leaves = Some(LeafConfig {
-            remotes: Vec::from_iter(plan.remote(self.host).map(Arc::new)),
-            reconnect_delay: Duration::from_millis(site.reconnect_millis),
-            ..LeafConfig::default()
+            remotes: plan.listed_regions(self.host),
+            ..GatewayConfig::default()
         });
     }
 

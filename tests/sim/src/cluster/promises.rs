@@ -9,8 +9,10 @@ use gnatsd_core::subject;
 use super::Cluster;
 use super::plan::HostId;
 use super::process::ProcessId;
+use super::regions::WRAPPING_TIME;
 use super::rests::{Rest, Settled};
 use crate::history::{ConnId, Fault, Finding, History, Msg, MsgId, NEVER, Sub, Tick};
+use crate::world::Tally;
 
 /// Index in [`Tally::promised`](crate::world::Tally::promised) for deliveries to other servers.
 const COPIES: usize = 0;
@@ -18,6 +20,9 @@ const COPIES: usize = 0;
 const GROUP_MESSAGES: usize = 1;
 /// Index in the same array for statuses 503.
 const STATUSES: usize = 2;
+
+/// Index in [`Tally::between_regions`] for replies whose inbox is new.
+const QUICK_REPLIES: usize = 2;
 
 /// Two rests with the same state of some servers and routes.
 #[derive(Clone, Copy)]
@@ -30,15 +35,18 @@ struct Window<'a> {
 struct Promises<'a> {
     cluster: &'a Cluster<'a>,
     counts: [u64; 3],
+    /// See [`Tally::between_regions`](crate::world::Tally::between_regions).
+    between_regions: [u64; 3],
     findings: Vec<Finding>,
 }
 
-/// Returns the number of promises of each kind, and the promises that were broken.
-pub(super) fn judge(cluster: &Cluster<'_>) -> ([u64; 3], Vec<Finding>) {
+/// Returns the promises that were broken, and counts those of each kind in `tally`.
+pub(super) fn judge(cluster: &Cluster<'_>, tally: &mut Tally) -> Vec<Finding> {
     let history = &cluster.history;
     let mut promises = Promises {
         cluster,
         counts: [0; 3],
+        between_regions: [0; 3],
         findings: Vec::new(),
     };
     // Subscriptions that match each subject.
@@ -61,7 +69,8 @@ pub(super) fn judge(cluster: &Cluster<'_>) -> ([u64; 3], Vec<Finding>) {
         }
         promises.check_status(id, &subs);
     }
-    (promises.counts, promises.findings)
+    (tally.promised, tally.between_regions) = (promises.counts, promises.between_regions);
+    promises.findings
 }
 
 /// Returns whether a subscription has had its UNSUB, its maximum or its end by the time `tick`.
@@ -155,6 +164,28 @@ impl<'a> Promises<'a> {
         (is_direct && request.conn == inbox.conn && request.pos > inbox.pos).then_some(request)
     }
 
+    /// Returns whether a reply that arrives within `window` has a wrapping for its new `inbox`.
+    fn is_wrapped(&self, inbox: &Sub, window: Window<'_>) -> bool {
+        window.end.time < self.cluster.tick_times[inbox.sent as usize] + WRAPPING_TIME
+    }
+
+    /// Checks that a message has not left its region although the member `stays` was there.
+    fn check_preference(&mut self, id: MsgId, members: &[&Sub], stays: &Sub, window: Window<'_>) {
+        let plan = &self.cluster.plan;
+        let (from, _) = self.place(self.cluster.history.msgs[id].conn);
+        let is_near = |sub: &Sub| plan.region(self.place(sub.conn).0) == plan.region(from);
+        // A leaf does not know which of its hub's members are in another region.
+        let is_preferred = [from, self.place(stays.conn).0].map(|host| plan.site(host).is_region);
+        if is_near(stays) && is_preferred.contains(&true) {
+            let has_left = members
+                .iter()
+                .any(|it| !is_near(it) && has_received(it, id));
+            if has_left {
+                self.find(Fault::UnevenDistribution, id, window, "it left its region");
+            }
+        }
+    }
+
     /// Checks that a subscription outside of queue groups has received a message.
     fn check_subscription(&mut self, id: MsgId, sub: &Sub) {
         let history = &self.cluster.history;
@@ -180,14 +211,17 @@ impl<'a> Promises<'a> {
         let Some(window) = self.window(request.unwrap_or(msg).sent, msg, route) else {
             return;
         };
+        let crosses = plan.region(from) != plan.region(host);
         let is_known = sub.sent <= window.start.tick
-            || request.is_some()
+            || request.is_some() && (!crosses || self.is_wrapped(sub, window))
             || is_local && history.conns[sub.conn].confirmed(sub.pos) < msg.sent;
         let is_received = has_received(sub, id);
         if !is_known || !is_received && self.has_ended(sub, window.end.tick) {
             return;
         }
         self.counts[COPIES] += u64::from(!is_local);
+        let is_quick = sub.sent > window.start.tick;
+        self.between_regions[if is_quick { QUICK_REPLIES } else { COPIES }] += u64::from(crosses);
         if !is_received {
             let text = format!("connection {} on host {host} never got it", sub.conn);
             self.find(Fault::Gap, id, window, &text);
@@ -206,23 +240,26 @@ impl<'a> Promises<'a> {
             return;
         };
         let (start, end) = (window.start.tick, window.end.tick);
-        let stays = |sub: &&Sub| sub.sent <= start && !self.has_ended(sub, end);
+        let stays = |sub: &&Sub| sub.sent <= start && !has_ended(history, sub, end);
+        for member in members.iter().copied().filter(stays) {
+            self.check_preference(id, members, member, window);
+        }
         // A client that disconnects loses its pending messages.
         let disconnects =
             |sub: &&Sub| history.conns[sub.conn].left <= end && !self.has_ended(sub, start);
         if !members.iter().any(stays) || members.iter().any(disconnects) {
             return;
         }
-        // A message does not return over a leaf connection, and one from a hub takes no route.
-        let is_at_home = |sub: &Sub| {
-            self.cluster
-                .plan
-                .is_same_site(self.place(sub.conn).0, self.place(msg.conn).0)
+        // A message does not return to another site, and one from a hub takes no route.
+        let (plan, (from, _)) = (&self.cluster.plan, self.place(msg.conn));
+        let is_passed_on = |sub: &Sub, to: &Sub| {
+            let (host, _) = self.place(sub.conn);
+            plan.is_same_site(host, self.place(to.conn).0)
+                && (plan.is_same_site(host, from) || plan.site(host).is_region)
         };
         let is_dead_end = |sub: &&Sub| {
             let takes_over = |other: &&Sub| {
-                self.place(other.conn) == self.place(sub.conn)
-                    || is_at_home(other) && is_at_home(sub)
+                self.place(other.conn) == self.place(sub.conn) || is_passed_on(sub, other)
             };
             self.has_ended(sub, end)
                 && !self.has_ended(sub, start)
@@ -233,6 +270,8 @@ impl<'a> Promises<'a> {
         if members.iter().any(is_dead_end) {
             return;
         }
+        let is_far = |sub: &&Sub| plan.region(self.place(sub.conn).0) != plan.region(from);
+        self.between_regions[GROUP_MESSAGES] += u64::from(members.iter().any(is_far));
         self.counts[GROUP_MESSAGES] += 1;
         if !members.iter().any(|sub| has_received(sub, id)) {
             let group = members[0].queue.map(|queue| history.name(queue));
@@ -261,7 +300,7 @@ impl<'a> Promises<'a> {
                 .server(rest, conn)
                 .filter(|s| s.unsettled_routes == 0)?;
             // In a tree, interest also comes from servers that are further away.
-            let others = plan.has_leaves().then_some(rest.servers);
+            let others = plan.has_several_sites().then_some(rest.servers);
             (others.is_none() || rest.is_calm).then_some((own, others))
         };
         let wants_status = msg.reply.is_some() && history.conns[conn].kind.headers;

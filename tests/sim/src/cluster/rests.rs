@@ -3,7 +3,10 @@
 //! A *rest* is a moment at which nothing can run until the clock advances. A server is *settled* at
 //! a rest if it has handled everything that its clients have sent. A route is settled if both
 //! servers are, and if they have read everything on it. The two servers then know each other's
-//! interest, and have delivered each other's messages. A leaf connection counts as a route here.
+//! interest, and have delivered each other's messages. Leaf and gateway connections count as
+//! routes here.
+
+use gnatsd_core::time::Time;
 
 use super::Cluster;
 use super::liveness::pair;
@@ -22,6 +25,9 @@ pub(super) struct Settled {
     pub(super) unsettled_routes: usize,
     /// For each other host, the link of the settled route to its server.
     pub(super) links: [Option<usize>; HOSTS_MAX],
+    /// For each host in another region, the link of the settled gateway that this server has
+    /// dialled. It is not in `links`.
+    pub(super) gateways: [Option<usize>; HOSTS_MAX],
 }
 
 /// State of a cluster at a rest.
@@ -29,6 +35,8 @@ pub(super) struct Settled {
 pub(super) struct Rest {
     /// Time of the last event of a client before the rest.
     pub(super) tick: Tick,
+    /// Time on the clock at which this state was reached.
+    pub(super) time: Time,
     /// For each host, its server if that is running and settled.
     pub(super) servers: [Option<Settled>; HOSTS_MAX],
     /// Whether all running servers and all of their routes are settled.
@@ -83,8 +91,9 @@ impl Cluster<'_> {
             Some(Settled {
                 process,
                 route_changes: routes.changes,
-                unsettled_routes: routes.registered.len(),
+                unsettled_routes: routes.registered.len() + self.starting_gateways(process),
                 links: [None; HOSTS_MAX],
+                gateways: [None; HOSTS_MAX],
             })
         });
         for at in 0..self.network.links.len() {
@@ -98,7 +107,11 @@ impl Cluster<'_> {
             }
             for (own, other) in [(a.0, b.0), (b.0, a.0)] {
                 if let Some(server) = &mut servers[own] {
-                    server.links[other] = Some(link.id);
+                    if !link.is_gateway {
+                        server.links[other] = Some(link.id);
+                    } else if own == a.0 {
+                        server.gateways[other] = Some(link.id);
+                    }
                     server.unsettled_routes -= 1;
                 }
             }
@@ -114,6 +127,7 @@ impl Cluster<'_> {
         let hosts = || (0..HOSTS_MAX).filter(|&host| self.running[host].is_some());
         let mut rest = Rest {
             tick: self.history.now(),
+            time: self.now,
             servers,
             is_calm: hosts().all(|host| servers[host].is_some_and(|it| it.unsettled_routes == 0)),
             is_whole: false,
@@ -123,7 +137,7 @@ impl Cluster<'_> {
             rest.is_whole = rest.is_calm
                 && hosts().all(|a| hosts().all(|b| self.plan.path(&rest, a, b).is_some()));
             // The clients of a stage are not in the history.
-            if rest.is_calm && self.plan.has_leaves() && !self.clients.is_empty() {
+            if rest.is_calm && self.plan.has_several_sites() && !self.clients.is_empty() {
                 self.check_interest(&rest);
             }
             self.rests.push(rest);

@@ -1,8 +1,9 @@
 //! Bursts over a slow line, on a route, between a leaf and its hub, or from one leaf to another.
+//! With gateways, another region takes the place of the first leaf.
 //!
 //! The bursts are far larger than `max_pending`, and take longer than a connection may be silent.
-//! While the line moves, every message must arrive and no connection may end. While the line of a
-//! leaf is stuck, the publishers must go on, and each missing message must be counted and shown.
+//! While the line moves, every message must arrive and no connection may end. While a line between
+//! sites is stuck, the publishers must go on, and each missing message must be counted and shown.
 
 use std::time::Duration;
 
@@ -32,6 +33,8 @@ const TIME_MAX: Duration = Duration::from_secs(400);
 #[derive(Debug)]
 struct Plot {
     is_route: bool,
+    /// Whether the hosts 0 and 1 are regions.
+    has_gateways: bool,
     /// Host of each publisher.
     senders: Vec<HostId>,
     /// Host of the subscriber, whose line is slow. Host 0 is the hub.
@@ -42,8 +45,8 @@ struct Plot {
 }
 
 impl Plot {
-    fn new(rng: &mut Rng) -> Self {
-        let is_route = rng.once_in(4);
+    fn new(rng: &mut Rng, has_gateways: bool) -> Self {
+        let is_route = !has_gateways && rng.once_in(4);
         let receiver = rng.below(if is_route { 2 } else { 3 });
         let sender = |rng: &mut Rng| {
             if receiver == 0 {
@@ -54,6 +57,7 @@ impl Plot {
         };
         Plot {
             is_route,
+            has_gateways,
             receiver,
             senders: (0..rng.between(1, 3)).map(|_| sender(rng)).collect(),
             payload_len: *rng.pick(&[8_000, 20_000, 50_000]),
@@ -69,11 +73,13 @@ impl Plot {
             plan.sites = (0..count)
                 .map(|host| Site {
                     hosts: host..host + 1,
+                    is_region: self.has_gateways && host < 2,
                     reconnect_millis: 300,
                     ..Site::default()
                 })
                 .collect();
-            plan.hosts[1..].iter_mut().for_each(|it| it.hubs = vec![0]);
+            let leaves = &mut plan.hosts[1 + usize::from(self.has_gateways)..];
+            leaves.iter_mut().for_each(|it| it.hubs = vec![0]);
         }
         plan
     }
@@ -108,7 +114,7 @@ pub(crate) fn run_slow_line(
     stacks: &mut Vec<DefaultStack>,
 ) -> Result<Tally, Finding> {
     let mut rng = Rng::new(seed);
-    let plot = Plot::new(&mut rng);
+    let plot = Plot::new(&mut rng, options.gateways);
     let (plan, mut hosts) = (plot.plan(&mut rng), 0..);
     let mut stage = Stage::with_plan(
         rng.split(),

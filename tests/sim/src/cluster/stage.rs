@@ -31,7 +31,7 @@ pub(crate) enum Cue {
     Rest,
 }
 
-/// One server without routes, or a cluster whose routes never fail.
+/// One server without routes, or several whose connections never fail.
 pub(crate) struct Stage<'a> {
     pub(super) cluster: Cluster<'a>,
     /// Whether publishers may wait for a slow line, so that an idle cluster is not at rest.
@@ -49,7 +49,10 @@ impl<'a> Stage<'a> {
         stacks: &'a mut Vec<DefaultStack>,
         configure: impl FnMut(&mut EngineConfig),
     ) -> Self {
-        let plan = Plan::with_hosts(&mut rng, servers);
+        let mut plan = Plan::with_hosts(&mut rng, servers);
+        if options.gateways {
+            plan.make_regions(&mut rng, servers);
+        }
         Stage::with_plan(rng, (plan, clients), options, stacks, configure)
     }
 
@@ -89,6 +92,11 @@ impl<'a> Stage<'a> {
         let mut shared = self.cluster.processes[server].shared.borrow_mut();
         (shared.now, shared.steps) = (self.cluster.now, self.cluster.tally.steps);
         shared
+    }
+
+    /// Returns a number that only the servers of one region have in common.
+    pub(crate) fn region(&self, server: usize) -> usize {
+        self.cluster.plan.region(server)
     }
 
     /// Opens a connection to a random shard of a server.

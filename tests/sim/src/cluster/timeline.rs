@@ -6,6 +6,7 @@ use super::plan::{Damage, Event, HOSTS_MAX, HostId, Plan, Severity, Topology, pi
 use super::traffic::Traffic;
 use crate::rng::Rng;
 use crate::scenario::Action;
+use crate::world::Options;
 
 /// Time for which the complete mesh is watched after the quiet time.
 const WATCH_TIME: Duration = Duration::from_secs(35);
@@ -30,8 +31,9 @@ struct Timeline {
 }
 
 /// Creates the plan of a cluster. Its events are sorted by time.
-pub(super) fn create_plan(mut rng: Rng, has_leaves: bool) -> Plan {
-    let mut plan = match has_leaves {
+pub(super) fn create_plan(mut rng: Rng, options: &Options) -> Plan {
+    let mut plan = match options.leaves {
+        _ if options.gateways => Plan::with_gateways(&mut rng),
         true => Plan::with_leaves(&mut rng),
         false => Plan::new(&mut rng),
     };
@@ -70,7 +72,7 @@ impl Timeline {
         now = now.max(self.faults_end) + quiet_time(self.plan.ping_interval);
         self.plan.add(now, Event::CheckMesh);
         self.traffic.add_probes(&mut self.plan, now);
-        if self.plan.has_leaves() {
+        if self.plan.has_several_sites() {
             for client in 0..self.plan.clients.len() {
                 self.plan.add(
                     now + WATCH_TIME / 2,
@@ -83,6 +85,14 @@ impl Timeline {
 
     /// Adds faults that begin in the middle of traffic, and more traffic while they last.
     fn add_round(&mut self, now: Duration) {
+        if self.plan.has_gateways() && self.rng.once_in(2) {
+            let (host, time) = (
+                self.random_host(),
+                pick_millis(&mut self.rng, &[5, 200, 1_500]),
+            );
+            self.plan.add(now, Event::DelayInterest(host, time));
+            self.faults_end = self.faults_end.max(now + time);
+        }
         self.traffic.add_round(&mut self.plan, now);
         let count = match self.plan.severity {
             Severity::Healthy => 0,
@@ -129,7 +139,7 @@ impl Timeline {
             0..=1 => return self.partition(at, host, &MILLIS),
             2..=3 => return self.pause(at, host, &MILLIS),
             4..=5 => return self.restart(at, host),
-            6 if !self.plan.has_leaves() => {
+            6 if !self.plan.has_several_sites() => {
                 let routes = Topology::random(&mut self.rng).routes(self.plan.hosts.len());
                 self.plan.add(at, Event::Reload(host, routes));
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::plan::{Event, HostId, Plan};
-use crate::history::ConnKind;
+use crate::history::{ConnKind, INBOX_PREFIX};
 use crate::rng::Rng;
 use crate::scenario::{self, Action, ClientId, publish, queue_sub, random_kind, sub, unsub};
 
@@ -27,6 +27,8 @@ pub(super) struct Traffic {
     clients: Vec<Vec<ClientId>>,
     /// For each queue group in use, the worker that never leaves it.
     lasting_workers: Vec<ClientId>,
+    /// Client that subscribes to all replies, which only some regions have.
+    observer: Option<ClientId>,
     /// Length of the subjects in a burst of subscriptions, in bytes.
     burst_subject_len: usize,
 }
@@ -77,7 +79,9 @@ impl Traffic {
             let shard = rng.below(plan.hosts[host].client_shards);
             lasting_workers.push(add_client(plan, host, shard, random_kind(&mut rng)));
         }
+        let has_observer = plan.has_gateways() && rng.once_in(4);
         Traffic {
+            observer: has_observer.then(|| rng.pick(&clients)[0]),
             burst_subject_len: *rng.pick(&[10, 300, 1_500]),
             rng,
             clients,
@@ -100,6 +104,9 @@ impl Traffic {
             if plan.clients[worker].0 == host {
                 act(plan, at, worker, [queue_sub(group, WORK, group)]);
             }
+        }
+        if let Some(observer) = self.observer.filter(|&it| plan.clients[it].0 == host) {
+            act(plan, at, observer, [sub(format!("{INBOX_PREFIX}>"))]);
         }
         let client = *self.rng.pick(&self.clients[host]);
         act(plan, at, client, [sub(*self.rng.pick(&PATTERNS))]);

@@ -6,11 +6,9 @@
 use std::ops::Range;
 
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::dial::ServerUrl;
 use gnatsd_core::leaf::Remote;
-use gnatsd_core::route::Address;
 
-use super::names::{LEAF_PORT, first_address};
+use super::names::{LEAF_PORT, url_of};
 use super::plan::{HostId, Plan, RouteEntry, Topology, pick_millis};
 use super::rests::Rest;
 use crate::rng::Rng;
@@ -22,6 +20,8 @@ pub(super) const DENIED: &str = "b.x";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Site {
     pub(super) hosts: Range<HostId>,
+    /// Whether it has gateways, and thus no hub.
+    pub(super) is_region: bool,
     /// Option `reconnect` of its servers.
     pub(super) reconnect_millis: u64,
     /// Whether [`DENIED`] is in the `deny_imports` of its remotes.
@@ -30,16 +30,27 @@ pub(super) struct Site {
     pub(super) denies_export: bool,
 }
 
+impl Site {
+    /// Returns the name of its cluster, if that is configured.
+    pub(super) fn name(&self) -> String {
+        format!("site{}", self.hosts.start)
+    }
+}
+
 impl Plan {
-    /// Divides the hosts into at least two sites. A hub has lower numbers than its leaves.
-    pub(super) fn make_tree(&mut self, rng: &mut Rng) {
+    /// Prepares the plan for a division into several sites.
+    pub(super) fn remove_sites(&mut self, rng: &mut Rng) {
         // With an address that is out of date, a server could join the wrong site.
         self.has_host_names = false;
         self.topology = Topology::FullLists;
         self.ping_interval = pick_millis(rng, &[5_000, 30_000, 30_000]);
         self.sites.clear();
+    }
+
+    /// Divides the hosts from `first` into sites, so that there are at least two. A hub has lower
+    /// numbers than its leaves.
+    pub(super) fn add_sites(&mut self, rng: &mut Rng, mut first: HostId) {
         let count = self.hosts.len();
-        let mut first = 0;
         while first < count {
             let len = (count - first.max(1)).min(*rng.pick(&[1, 1, 1, 2, 2, 3]));
             self.add_site(rng, first..first + len);
@@ -63,6 +74,7 @@ impl Plan {
         }
         self.sites.push(Site {
             hosts,
+            is_region: false,
             reconnect_millis: *rng.pick(&[300, 1_000, 2_000]),
             denies_import: rng.once_in(5),
             denies_export: rng.once_in(5),
@@ -71,20 +83,11 @@ impl Plan {
 
     /// Returns the remote of a host, or `None` at the top of the tree.
     pub(super) fn remote(&self, host: HostId) -> Option<Remote> {
-        let url = |&hub| ServerUrl {
-            address: Address {
-                host: first_address(hub).to_string(),
-                port: LEAF_PORT,
-            },
-            requires_tls: false,
-            websocket_path: None,
-            credentials: None,
-        };
         let list = |denies: bool| Vec::from_iter(denies.then(|| DENIED.to_owned()));
         let hubs = &self.hosts[host].hubs;
         (!hubs.is_empty()).then(|| Remote {
             account: DEFAULT_ACCOUNT.into(),
-            urls: hubs.iter().map(url).collect(),
+            urls: hubs.iter().map(|&hub| url_of(hub, LEAF_PORT)).collect(),
             ignores_discovered: true,
             deny_imports: list(self.site(host).denies_import),
             deny_exports: list(self.site(host).denies_export),
@@ -93,6 +96,10 @@ impl Plan {
     }
 
     pub(super) fn has_leaves(&self) -> bool {
+        self.hosts.iter().any(|host| !host.hubs.is_empty())
+    }
+
+    pub(super) fn has_several_sites(&self) -> bool {
         self.sites.len() > 1
     }
 
@@ -106,7 +113,7 @@ impl Plan {
 
     /// Returns whether a deny list stops a message on its way between two hosts.
     pub(super) fn denies(&self, subject: &str, from: HostId, to: HostId) -> bool {
-        if subject != DENIED || self.is_same_site(from, to) {
+        if subject != DENIED || self.is_same_site(from, to) || self.site(from.max(to)).is_region {
             false
         } else if from > to {
             self.site(from).denies_export || self.denies(subject, self.hosts[from].hubs[0], to)
@@ -116,7 +123,8 @@ impl Plan {
     }
 
     /// Returns the links that a message passes between two hosts, or `None` unless all are settled.
-    /// It goes up to the first common site, over at most one route, and down again.
+    /// It goes up to the first common site, over at most one route, and down again. Between two
+    /// regions, a gateway precedes that route.
     pub(super) fn path(&self, rest: &Rest, from: HostId, to: HostId) -> Option<Vec<usize>> {
         if from == to {
             return Some(Vec::new());
@@ -125,6 +133,11 @@ impl Plan {
         let links = rest.servers[leaf]?.links;
         if self.is_same_site(from, to) {
             return Some(vec![links[from.min(to)]?]);
+        }
+        if self.site(leaf).is_region {
+            let (gateways, mut peers) = (rest.servers[from]?.gateways, self.site(to).hosts.clone());
+            let (peer, link) = peers.find_map(|peer| Some((peer, gateways[peer]?)))?;
+            return Some([vec![link], self.path(rest, peer, to)?].concat());
         }
         let mut hubs = self.hosts[leaf].hubs.iter();
         let (hub, link) = hubs.find_map(|&hub| Some((hub, links[hub]?)))?;

@@ -22,6 +22,7 @@ use gnatsd_core::engine::{
     Batch, Edge, Engine, EngineConfig, Lane, Lanes, Limits, MovedConnection, Mutant, Next,
     Received, Sent, Setup,
 };
+use gnatsd_core::gateway::GatewayDial;
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::leaf::{HubDial, HubGreeting};
 use gnatsd_core::meter::{ENDLESS_TURN, limit_calls, take_steps};
@@ -146,7 +147,8 @@ fn hub_greeting() -> HubGreeting {
     }
 }
 
-/// Returns the routes with the ids of their servers, and then the leaf connections without ids.
+/// Returns the routes with the ids of their servers, and then the leaf and gateway connections
+/// without ids.
 fn other_servers(engine: &Engine) -> impl Iterator<Item = (ConnSnapshot, String)> {
     let query = ConnQuery {
         subjects: true,
@@ -160,10 +162,17 @@ fn other_servers(engine: &Engine) -> impl Iterator<Item = (ConnSnapshot, String)
     let leaves = pages
         .flat_map(|page| page.items)
         .map(|leaf| (leaf.connection, String::new()));
+    let gateways = engine.gateways(true, START).connections;
+    let gateways = gateways.into_iter().map(|mut gateway| {
+        let subjects = gateway.accounts.iter().flat_map(|it| &it.subjects);
+        gateway.connection.subjects = subjects.map(|it| it.0.as_bytes().into()).collect();
+        (gateway.connection, String::new())
+    });
     let routes = engine.routes().into_iter();
     routes
         .map(|route| (route.connection, route.remote_id))
         .chain(leaves)
+        .chain(gateways)
 }
 
 /// Runs the loop of a simulated shard (thread). It has the same steps as the loop in
@@ -178,7 +187,7 @@ fn run_loop(
     let now = shared.borrow().now;
     let temporary_user = setup.config.auth.anonymous.clone();
     let is_slow = is_slow(&setup);
-    let has_leaves = setup.config.leaves.is_some();
+    let has_remotes = setup.config.leaves.is_some() || setup.config.gateway.is_some();
     let member = Member::new(&setup.config);
     let mut engine = start_engine(setup, mutant, now);
     let mut edge = ShardEdge {
@@ -190,7 +199,7 @@ fn run_loop(
         temporary_user,
         socket_steps: SOCKET_STEPS,
         is_slow,
-        reported_interest: has_leaves.then_some([0; 2]),
+        reported_interest: has_remotes.then_some([0; 2]),
         member,
         has_more_input: false,
     };
@@ -289,6 +298,7 @@ impl ShardEdge<'_> {
             }
             Control::FailedDial(dial) => engine.handle_failed_dial(dial, "failed", now),
             Control::FailedHubDial(dial) => engine.handle_failed_hub_dial(dial, "failed", now),
+            Control::FailedGatewayDial(id) => engine.handle_failed_gateway_dial(id, "failed", now),
             Control::Resolved(id, addresses) => {
                 let found = Some(&addresses[..]).filter(|found| !found.is_empty());
                 engine.handle_lookup(id, found.ok_or("no such host"), now);
@@ -337,10 +347,13 @@ impl ShardEdge<'_> {
         }
         // The list is expensive. Routes that end are removed from it at once.
         let stats = self.owns_routes.then(|| engine.stats());
-        if let Some(count @ 1..) = stats.map(|it| it.dropped_at_leafnodes) {
+        if let Some(count @ 1..) = stats.map(|it| it.dropped_at_leafnodes + it.dropped_at_gateways)
+        {
             shared.routes.drops = (count, !engine.drops().is_empty());
         }
-        if stats.is_some_and(|it| it.routes + it.leaves != shared.routes.registered.len() as u64) {
+        let gateways = || engine.gateways(false, START).connections.len() as u64;
+        let count = stats.map(|it| it.routes + it.leaves + gateways());
+        if count.is_some_and(|it| it != shared.routes.registered.len() as u64) {
             let routes = other_servers(engine).map(|(it, id)| (it.cid as usize - 1, id));
             shared.routes.update(routes.collect());
         }
@@ -580,7 +593,13 @@ impl Edge for ShardEdge<'_> {
     }
 
     fn dial_hub(&mut self, dial: HubDial) {
-        self.shared_mut().routes.hub_dials.push(dial);
+        let dials = &mut self.shared_mut().routes.remote_dials;
+        dials.push((dial.id, dial.url.address));
+    }
+
+    fn dial_gateway(&mut self, dial: GatewayDial) {
+        let dials = &mut self.shared_mut().routes.remote_dials;
+        dials.push((dial.id, dial.url.address));
     }
 
     fn resolve(&mut self, lookup: Lookup) {

@@ -13,12 +13,14 @@ fn accounts() -> Options {
 
 #[test]
 fn deliveries_follow_the_model_of_the_accounts() {
-    for (split, seeds) in [
-        (false, gnatsd_tiers::seeds(40, 1_000)),
-        (true, gnatsd_tiers::seeds(10, 200)),
+    for (split, gateways, seeds) in [
+        (false, false, gnatsd_tiers::seeds(40, 1_000)),
+        (true, false, gnatsd_tiers::seeds(10, 200)),
+        (false, true, gnatsd_tiers::seeds(20, 400)),
     ] {
         let options = Options {
             split,
+            gateways,
             ..accounts()
         };
         let summary = run_many(1, seeds, 2, 3, &options);

@@ -18,6 +18,13 @@ fn leaves() -> Options {
     }
 }
 
+fn gateways() -> Options {
+    Options {
+        gateways: true,
+        ..Options::default()
+    }
+}
+
 #[test]
 fn promises_of_clusters_hold() {
     check_seeds(gnatsd_tiers::seeds(40, 500), &clusters());
@@ -28,6 +35,17 @@ fn promises_of_trees_of_leaves_hold() {
     let seeds = gnatsd_tiers::seeds(30, 400);
     let tally = check_seeds(seeds, &leaves());
     assert!(tally.checked_interest > 50 * seeds, "{tally:?}");
+}
+
+#[test]
+fn promises_of_regions_hold() {
+    let seeds = gnatsd_tiers::seeds(30, 400);
+    let tally = check_seeds(seeds, &gateways());
+    assert!(tally.checked_interest > 50 * seeds, "{tally:?}");
+    assert!(
+        tally.between_regions.iter().all(|&n| n > 4 * seeds),
+        "{tally:?}"
+    );
 }
 
 fn check_seeds(seeds: u64, options: &Options) -> Tally {
@@ -81,11 +99,17 @@ fn a_seed_of_a_cluster_replays_exactly_with_and_without_a_trace() {
 
 #[test]
 fn slow_line_loses_nothing_and_stuck_line_shows_its_drops() {
-    let options = Options {
-        slow_lines: true,
-        ..Options::default()
-    };
-    let summary = crate::run_many(1, gnatsd_tiers::seeds(20, 300), 2, 3, &options);
+    check_slow_lines(gnatsd_tiers::seeds(20, 300), Options::default());
+}
+
+#[test]
+fn slow_gateway_loses_nothing_and_stuck_gateway_shows_its_drops() {
+    check_slow_lines(gnatsd_tiers::seeds(10, 150), gateways());
+}
+
+fn check_slow_lines(seeds: u64, mut options: Options) {
+    options.slow_lines = true;
+    let summary = run_many(1, seeds, 2, 3, &options);
     let failures = Vec::from_iter(summary.failures.iter().map(ToString::to_string));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(
