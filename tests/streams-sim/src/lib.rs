@@ -28,7 +28,8 @@ mod tests;
 
 pub use client::{Client, time_text};
 pub use history::{
-    CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Summary, Tally, run, run_many, unreached_rules,
+    CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, REGION_MUTANTS, Shape, Summary, Tally, run, run_many,
+    unreached_rules,
 };
 pub use keys::FIRST_SEED_WITH_KEY;
 pub use message::{Delivery, Message, text_of};

@@ -6,7 +6,8 @@ use std::time::Instant;
 use gnatsd_streams::interface::Mutant;
 use gnatsd_streams::simulated::SimulatedDisk;
 use gnatsd_streams_sim::{
-    CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Summary, run_many, sample, unreached_rules,
+    CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, REGION_MUTANTS, Shape, Summary, run_many, sample,
+    unreached_rules,
 };
 
 const USAGE: &str = "\
@@ -17,6 +18,7 @@ usage: gnatsd-streams-sim [MODE] [--seeds N] [--from N] [--failures N] [--mutant
   --group        MODE: simulate the replicas of a stream, and not a single server
   --cluster      MODE: simulate whole members with their engines and routes
   --mqtt         MODE: simulate the sessions of devices on one or three whole servers
+  --regions      MODE: simulate two or three clusters with gateways
   --seeds N      number of histories (1000)
   --from N       the first seed (1)
   --failures N   stop after this many failed histories (1)
@@ -74,11 +76,18 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--group" => args.shape = Shape::Group,
             "--cluster" => args.shape = Shape::Cluster,
             "--mqtt" => args.shape = Shape::Mqtt,
+            "--regions" => args.shape = Shape::Regions,
             "--trace" => args.is_traced = true,
             "--write-store" => args.store = Some(value()?),
             "--mutant" => {
                 let name = value()?;
-                let all = [&MUTANTS[..], &GROUP_MUTANTS, &CLUSTER_MUTANTS].concat();
+                let all = [
+                    &MUTANTS[..],
+                    &GROUP_MUTANTS,
+                    &CLUSTER_MUTANTS,
+                    &REGION_MUTANTS,
+                ]
+                .concat();
                 let mutant = all.iter().copied().find(|it| format!("{it:?}") == name);
                 args.mutant = Some(mutant.ok_or(format!("{name} is none of {all:?}"))?);
             }
@@ -133,7 +142,7 @@ fn simulate(args: &Args) -> ExitCode {
 fn create_sample(shape: Shape) -> SimulatedDisk {
     match shape {
         Shape::Single => sample::create(),
-        Shape::Group | Shape::Cluster | Shape::Mqtt => sample::cluster::create(),
+        _ => sample::cluster::create(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cell::RefMut;
 use std::net::Ipv4Addr;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,8 @@ use crate::shared::{Control, HEARTBEAT, MemberControl, MemberEvent, START, Share
 use crate::sockets::Socket;
 use crate::users::{IN_ACCOUNT, name_in};
 use crate::world::Options;
+
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The shards of the members `n0`, `n1` and so on, and the network between them. Each lists all
 /// in its `routes`. A fault of a shard is a panic.
@@ -51,7 +54,7 @@ impl<'a> Hosts<'a> {
         let mut rng = Rng::new(seed);
         let mut plan = Plan::with_hosts(&mut rng, count);
         plan.severity = Severity::Severe;
-        plan.ping_interval = Duration::from_secs(5);
+        plan.ping_interval = PING_INTERVAL;
         for host in &mut plan.hosts {
             host.client_shards = host.client_shards.min(2);
             host.routes = Topology::FullLists.routes(count);
@@ -68,6 +71,40 @@ impl<'a> Hosts<'a> {
             beat_at: Time(u64::MAX),
             actors: Vec::new(),
             due: Vec::new(),
+        }
+    }
+
+    /// Works like [`new`](Self::new) for clusters of these `sizes`, which list each other as
+    /// gateways.
+    pub fn with_regions(
+        seed: u64,
+        sizes: &[usize],
+        accounts: AccountsSpec,
+        stacks: &'a mut Vec<DefaultStack>,
+    ) -> Self {
+        let mut hosts = Self::new(seed, sizes.iter().sum(), accounts, stacks);
+        let Cluster { plan, rng, .. } = &mut hosts.cluster;
+        plan.remove_sites(rng);
+        plan.ping_interval = PING_INTERVAL;
+        let mut first = 0;
+        for size in sizes {
+            plan.add_region(first..first + size);
+            first += size;
+        }
+        hosts
+    }
+
+    /// Returns the hosts of each cluster.
+    pub fn regions(&self) -> Vec<Range<usize>> {
+        let sites = self.cluster.plan.sites.iter();
+        sites.map(|it| it.hosts.clone()).collect()
+    }
+
+    /// Returns the name of the cluster of a host.
+    pub fn cluster_name(&self, host: usize) -> String {
+        match self.cluster.plan.site(host) {
+            site if site.is_region => site.name(),
+            _ => "bus".to_owned(),
         }
     }
 

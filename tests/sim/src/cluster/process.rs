@@ -201,7 +201,8 @@ impl Process {
             true => format!("n{}", self.host),
             false => self.server_id.clone(),
         };
-        config.cluster.take_if(|_| site.hosts.len() == 1);
+        // Streams beside gateways need a cluster, also of one server.
+        (config.cluster).take_if(|_| site.hosts.len() == 1 && !config.info.jetstream);
         if let Some(ClusterConfig { info, .. }) = &mut config.cluster {
             if !info.cluster_dynamic {
                 info.cluster = site.name();
@@ -240,6 +241,7 @@ impl Process {
                 gateway_url,
                 gateway_nrp: true,
                 gateway_iom: true,
+                streams: config.info.jetstream,
                 via: true,
                 ..GatewayInfo::default()
             },

@@ -48,7 +48,7 @@ impl Plan {
         self.add_sites(rng, first);
     }
 
-    fn add_region(&mut self, hosts: Range<HostId>) {
+    pub(super) fn add_region(&mut self, hosts: Range<HostId>) {
         for options in &mut self.hosts[hosts.clone()] {
             options.routes = hosts.clone().map(RouteEntry::Host).collect();
             options.has_cluster_name = true;

@@ -8,6 +8,7 @@ mod dead_letters;
 mod faults;
 mod group;
 mod quota;
+mod regions;
 mod relay;
 mod requests;
 mod trials;
@@ -23,6 +24,7 @@ pub use self::cluster::CLUSTER_MUTANTS;
 #[cfg(test)]
 pub(crate) use self::cluster::mqtt::{Flaw, run as run_with_devices};
 pub use self::group::{GROUP_MUTANTS, unreached_rules};
+pub use self::regions::REGION_MUTANTS;
 pub use self::world::Tally;
 use self::world::World;
 #[cfg(test)]
@@ -65,6 +67,8 @@ pub enum Shape {
     Cluster,
     /// One or three whole servers with MQTT devices.
     Mqtt,
+    /// Two or three clusters with gateways.
+    Regions,
 }
 
 /// Runs the history of a seed, and adds its events to `tally`. The error names a broken promise.
@@ -81,6 +85,8 @@ pub fn run(
             return cluster::run(seed, mutant, is_traced, tally);
         } else if shape == Shape::Mqtt {
             return cluster::mqtt::run(seed, mutant, None, is_traced, tally);
+        } else if shape == Shape::Regions {
+            return regions::run(seed, mutant, is_traced, tally);
         } else if shape == Shape::Group {
             return group::run(seed, mutant, is_traced, tally);
         }

@@ -25,18 +25,30 @@ pub(crate) fn duration(time: Nanos) -> Duration {
     Duration::from_nanos(time.max(0).cast_unsigned())
 }
 
-/// Returns the hosts of a cluster with the account `A`. A single host is in no cluster.
-pub(crate) fn hosts(seed: u64, count: usize, stacks: &mut Vec<gnatsd_sim::Stack>) -> Hosts<'_> {
-    let accounts = AccountsSpec {
+fn accounts(is_clustered: bool) -> AccountsSpec {
+    AccountsSpec {
         system: Some(SYSTEM_ACCOUNT.into()),
-        cluster: (count > 1).then(|| "bus".to_owned()),
+        cluster: is_clustered.then(|| "bus".to_owned()),
         stores_streams: true,
         ..AccountsSpec::of([AccountSpec {
             uses_jetstream: true,
             ..AccountSpec::named("A")
         }])
-    };
-    Hosts::new(seed, count, accounts, stacks)
+    }
+}
+
+/// Returns the hosts of a cluster with the account `A`. A single host is in no cluster.
+pub(crate) fn hosts(seed: u64, count: usize, stacks: &mut Vec<gnatsd_sim::Stack>) -> Hosts<'_> {
+    Hosts::new(seed, count, accounts(count > 1), stacks)
+}
+
+/// Works like [`hosts`] for clusters of these `sizes`, which gateways join.
+pub(crate) fn regions<'a>(
+    seed: u64,
+    sizes: &[usize],
+    stacks: &'a mut Vec<gnatsd_sim::Stack>,
+) -> Hosts<'a> {
+    Hosts::with_regions(seed, sizes, accounts(true), stacks)
 }
 
 /// Simulated members. They work only during calls such as [`run_until`](Self::run_until).
@@ -96,7 +108,9 @@ impl<'a> Members<'a> {
         settings.options.site.server_name = settings.name.clone();
         settings.options.site.run_id = format!("{:X}", self.random.number());
         settings.options.cluster = (!self.is_single()).then(|| ClusterOptions {
-            name: "bus".to_owned(),
+            name: self.hosts.cluster_name(member),
+            has_routes: true,
+            has_gateways: self.hosts.regions().len() > 1,
             tags: vec![settings.name.clone()],
             ..ClusterOptions::default()
         });

@@ -108,7 +108,13 @@ fn seed_repeats_its_history() {
     for seed in 1..=gnatsd_tiers::seeds(3, 50) {
         let mut tallies = [Tally::new(), Tally::new()];
         for tally in &mut tallies {
-            for shape in [Shape::Single, Shape::Group, Shape::Cluster, Shape::Mqtt] {
+            for shape in [
+                Shape::Single,
+                Shape::Group,
+                Shape::Cluster,
+                Shape::Mqtt,
+                Shape::Regions,
+            ] {
                 run(shape, seed, None, false, tally).unwrap();
             }
         }

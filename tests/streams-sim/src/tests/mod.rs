@@ -42,6 +42,7 @@ mod pulls;
 mod pushes;
 mod quotas;
 mod recovery;
+mod regions;
 mod remote_copies;
 mod remote_origins;
 mod replicas;

@@ -2,7 +2,7 @@
 
 use gnatsd_streams::interface::Mutant;
 
-use crate::{CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, Shape, Tally, run};
+use crate::{CLUSTER_MUTANTS, GROUP_MUTANTS, MUTANTS, REGION_MUTANTS, Shape, Tally, run};
 
 /// Highest seed by which a mutant must be found.
 const SEED_MAX: u64 = 2000;
@@ -21,6 +21,8 @@ fn assert_found(mutant: Mutant, known: u64) {
         (Shape::Single, SEED_MAX)
     } else if CLUSTER_MUTANTS.contains(&mutant) {
         (Shape::Cluster, CLUSTER_SEED_MAX)
+    } else if REGION_MUTANTS.contains(&mutant) {
+        (Shape::Regions, CLUSTER_SEED_MAX)
     } else {
         (Shape::Group, SEED_MAX)
     };
@@ -40,6 +42,7 @@ fn each_mutant_has_a_test() {
         .into_iter()
         .chain(GROUP_MUTANTS)
         .chain(CLUSTER_MUTANTS)
+        .chain(REGION_MUTANTS)
     {
         let call = format!("assert_found(Mutant::{mutant:?},");
         assert!(tests.contains(&call), "{mutant:?}");
@@ -269,6 +272,11 @@ fn catch_up_keeps_differing_records_is_found() {
 #[test]
 fn late_request_repeated_is_found() {
     assert_found(Mutant::LateRequestRepeated, 1);
+}
+
+#[test]
+fn ignored_rivals_are_found() {
+    assert_found(Mutant::RivalsIgnored, 1);
 }
 
 #[test]
