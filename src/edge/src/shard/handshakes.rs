@@ -36,9 +36,9 @@ use self::pending::{Pending, Timer};
 use self::places::Places;
 use super::config::ShardConfig;
 use super::handshake::{Ending, Handshake, Part, Progress, SlowStep};
-use super::leaf_socket::LeafSocket;
 use super::newcomers;
 use super::peer_name::PeerName;
+use super::server_socket::ServerSocket;
 use super::sockets::Socket;
 
 /// Maximum number of TLS handshake steps per event loop turn. Together they take about 0.5 ms with
@@ -200,7 +200,9 @@ impl Handshakes {
         self.ids.insert(token.index(), cid);
         self.pending.insert(cid, pending);
         match connection.kind {
-            kind @ (PortKind::Route | PortKind::Leaf) if connection.dial.is_none() => {
+            kind @ (PortKind::Route | PortKind::Leaf | PortKind::Gateway)
+                if connection.dial.is_none() =>
+            {
                 self.add_surplus(&connection, newcomers::limit(kind))
             }
             _ if connection.is_refused => self.add_surplus(&connection, SURPLUS_MAX),
@@ -263,7 +265,7 @@ impl Handshakes {
     }
 
     /// Hands a leaf node from the WebSocket port to the shard for servers.
-    pub(super) fn pass_on(&self, leaf: LeafSocket) {
+    pub(super) fn pass_on(&self, leaf: ServerSocket) {
         self.helpers.pass_on(leaf);
     }
 
@@ -288,7 +290,8 @@ impl Handshakes {
                 | PortKind::Client
                 | PortKind::Mqtt
                 | PortKind::Route
-                | PortKind::Leaf,
+                | PortKind::Leaf
+                | PortKind::Gateway,
                 _,
             ) => {
                 name.log_tls_error(&failure.reason);

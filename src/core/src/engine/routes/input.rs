@@ -1,46 +1,25 @@
 //! Handles the operations of other servers.
 
 use super::Routes;
-use super::from_routes::{has_line_break, ignore_message};
-use super::interest::{add_interest, remove_interest};
 use super::session::Stage;
-use super::unknown::Wanted;
 use crate::accounts::AccountId;
-use crate::auth::traced_body;
 use crate::client::CloseReason;
-use crate::engine::deliver::{Blocked, Deliveries, Outcome};
+use crate::engine::context::Context;
+use crate::engine::deliver::{Blocked, Deliveries, Outcome, Passage};
 use crate::engine::output::{note_receipt, note_slow_subject, resume_publishers};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
-use crate::engine::{Edge, Level, Limits};
+use crate::engine::servers::{
+    LIMITS_BEFORE_LOGIN, Learner, Sender, Wanted, add_interest, deliver_message, has_line_break,
+    has_wrapping, ignore_message, remove_interest, route_limits, trace,
+};
+use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::proto::route::{
-    GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteLimits, RouteOp, parse_pinned, parse_route,
+    GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteOp, RoutedMessage, parse_pinned, parse_route,
     parse_routed,
 };
 use crate::proto::{ParseError, ProtocolError, encode};
-use crate::quote::Printable;
-
-/// Largest message of an authenticated peer server if the options need no larger one. It is
-/// generous, because the peer has its own `max_payload`.
-const MESSAGE_BYTES_MIN: usize = 64 * 1024 * 1024 + ADDED_HEADER_BYTES_MAX;
-/// Room for the headers that a nats-server adds to the message of a client, in bytes.
-const ADDED_HEADER_BYTES_MAX: usize = 64 * 1024;
-/// Parser limits for a peer server that has not authenticated yet.
-const LIMITS_BEFORE_LOGIN: RouteLimits = RouteLimits {
-    line_bytes_max: 4 * 1024,
-    message_bytes_max: 0,
-};
-/// Returns the parser limits for an authenticated peer server. It may send everything that a server
-/// with the options `limits` accepts from its clients.
-pub(crate) fn route_limits(limits: &Limits) -> RouteLimits {
-    // Without a limit, a payload can have the largest size that `max_payload` can be set to.
-    let payload_bytes_max = usize::try_from(limits.payload_bytes_max).unwrap_or(i32::MAX as usize);
-    RouteLimits {
-        line_bytes_max: limits.route_line_bytes_max(),
-        message_bytes_max: (payload_bytes_max + ADDED_HEADER_BYTES_MAX).max(MESSAGE_BYTES_MIN),
-    }
-}
 
 impl Routes {
     /// Delivers the canonical messages at the start of the input of a route, until one has a
@@ -67,6 +46,7 @@ impl Routes {
             .then(|| self.find_account(&parts.cx.config.accounts, key, b""))
             .flatten();
         let (limits, mut at) = (route_limits(&parts.cx.config.limits), 0);
+        let has_gateways = parts.cx.config.gateway.is_some();
         while let Some((routed, len)) = parse_routed(&input[at..], is_pinned, &limits) {
             let account = match routed.account() {
                 GLOBAL_ACCOUNT => Some(AccountId::DEFAULT),
@@ -76,8 +56,11 @@ impl Routes {
             let Some(account) = account else {
                 break;
             };
-            let op = &input[at..at + len];
-            match self.handle_message(deliveries, parts, edge, (key, account, None), &routed, op) {
+            if has_gateways && has_wrapping(&routed) {
+                break;
+            }
+            let (op, sender) = (&input[at..at + len], self.sender(key, account, None));
+            match self.handle_message(deliveries, parts, edge, sender, &routed, op) {
                 Ok(Outcome::Plain) if !parts.cx.quota.is_spent(edge) => at += len,
                 Ok(_) => return Ok(at + len),
                 Err(blocked) if at == 0 => return Err(blocked),
@@ -85,6 +68,49 @@ impl Routes {
             }
         }
         Ok(at)
+    }
+
+    #[inline(always)]
+    fn sender(&self, key: ConnKey, account: AccountId, late_fence: Option<u32>) -> Sender<'static> {
+        Sender {
+            key,
+            account,
+            is_counted: !self.names.is_system(account),
+            late_fence,
+            passage: Passage::NONE,
+        }
+    }
+
+    /// Returns the sender of a message, if its route is registered and its account is known.
+    pub(crate) fn sender_of(
+        &mut self,
+        parts: &Parts,
+        key: ConnKey,
+        routed: &RoutedMessage<'_>,
+    ) -> Option<Sender<'static>> {
+        let session = self.session(key);
+        let late_fence = session.late_marks.oldest();
+        (session.stage == Stage::Registered).then_some(())?;
+        let account = self.find_account(&parts.cx.config.accounts, key, routed.account())?;
+        Some(self.sender(key, account, late_fence))
+    }
+
+    /// Delivers a message of a route. `op` is the whole operation.
+    #[inline(always)]
+    pub(crate) fn handle_message(
+        &mut self,
+        deliveries: &mut Deliveries,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        sender: Sender<'_>,
+        routed: &RoutedMessage<'_>,
+        op: &[u8],
+    ) -> Result<Outcome, Blocked> {
+        let is_allowed = |cx: &Context| {
+            may_import(cx, routed) || self.replies.matches(sender.account, routed.subject)
+        };
+        let owners = (&mut self.relay, deliveries);
+        deliver_message(owners, parts, edge, sender, (routed, op), is_allowed)
     }
 
     /// Parses the operation at the start of the input of a route.
@@ -161,15 +187,12 @@ impl Routes {
             RouteOp::Message(ref routed) if has_line_break(routed) => {
                 ignore_message(parts, key, routed)
             }
-            RouteOp::Message(ref routed) => {
-                match self.find_account(&cx.config.accounts, key, routed.account()) {
-                    Some(account) => {
-                        let from = (key, account, self.session(key).late_marks.oldest());
-                        self.handle_message(deliveries, parts, edge, from, routed, bytes)?;
-                    }
-                    None => cx.quota.charge(bytes.len()),
+            RouteOp::Message(ref routed) => match self.sender_of(parts, key, routed) {
+                Some(sender) => {
+                    self.handle_message(deliveries, parts, edge, sender, routed, bytes)?;
                 }
-            }
+                None => parts.cx.quota.charge(bytes.len()),
+            },
             _ => self.change_interest(parts, edge, key, op)?,
         }
         parts.cx.charge_interest(&mut parts.interest);
@@ -279,22 +302,17 @@ fn is_of_dialect_one(op: &RouteOp<'_>) -> bool {
     }
 }
 
-/// Logs an operation in the format of gnatsd 1.4.1, for example `->> [RS+ $G foo]`. INFO is never
-/// logged, and PING and CONNECT are logged elsewhere.
-#[cold]
-pub(crate) fn trace(parts: &mut Parts, key: ConnKey, op: &RouteOp<'_>, bytes: &[u8]) {
-    let (log, peer) = (&mut parts.cx.log, &parts.connections[key].peer);
-    if !matches!(op, RouteOp::Connect(_) | RouteOp::Info(_) | RouteOp::Ping) {
-        let line = bytes.split(|&byte| byte == b'\n').next();
-        let line = Printable(line.unwrap_or_default().trim_ascii_end());
-        log.add(Level::Trace, peer, format_args!("->> [{line}]"));
-    }
-    if let RouteOp::Message(routed) = op {
-        let body = traced_body(routed.subject, routed.body);
-        log.add(
-            Level::Trace,
-            peer,
-            format_args!("->> MSG_PAYLOAD: [{}]", Printable(body)),
-        );
-    }
+/// Returns whether the permissions of routes allow a message from another server.
+///
+/// gnatsd 1.x applies the allow list only to subscriptions, so only the deny list counts for it.
+fn may_import(cx: &Context, routed: &RoutedMessage<'_>) -> bool {
+    let import = cx
+        .config
+        .cluster
+        .as_ref()
+        .and_then(|cluster| cluster.import.as_deref());
+    import.is_none_or(|import| match routed.recipients {
+        Recipients::Interest { .. } => import.may_receive(routed.subject),
+        Recipients::Sid(_) => !import.denies_receiving(routed.subject),
+    })
 }

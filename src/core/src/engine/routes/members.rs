@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use super::Routes;
 use super::channels::Pair;
 use super::dials::server_name;
-use super::session::{Stage, shown};
-use super::{Routes, end, log};
+use super::session::Stage;
 use crate::client::CloseReason;
 use crate::engine::connections::Wait;
 use crate::engine::output::announce_hold;
 use crate::engine::parts::Parts;
+use crate::engine::servers::{end, log, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
 use crate::link::members::{ClusterId, Member, RouteCommand, RouteEvent, RouteView};
@@ -273,6 +274,7 @@ impl Routes {
             }
         }
         let (members, now) = (&mut self.members, parts.cx.now);
+        view.clusters.clone_from(&self.for_gateways.clusters);
         view.is_superseded = members.is_superseded;
         members.refusals.retain(|_, it| now < it.at + REPORT_MAX);
         let recent = members

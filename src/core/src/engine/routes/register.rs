@@ -4,14 +4,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::Routes;
 use super::dials::server_name;
 use super::probe::schedule_first_ping;
-use super::session::{Held, Stage, shown};
-use super::{Routes, end, log};
+use super::session::{Held, Stage};
 use crate::client::CloseReason;
 use crate::engine::connections::{Peer, Wait, Wire};
 use crate::engine::parts::Parts;
 use crate::engine::schedule::Class;
+use crate::engine::servers::{end, log, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Progress};
 use crate::proto::route::RouteInfo;
@@ -35,6 +36,9 @@ impl Routes {
             Ok(info) => info,
             Err(error) => return parts.connections.refuse_json(&mut parts.cx, key, &error),
         };
+        if info.gateway_cmd != 0 {
+            return self.note_cluster_report(parts, key, json);
+        }
         self.mark_members_changed();
         let stage = self.session(key).stage;
         match stage {
