@@ -35,7 +35,7 @@ cluster {
 /// nats-server 2.x options for features that this server does not implement.
 const SERVICES: &str = "
 server_name: a
-gateway { name: A }
+streaming { id: A }
 ocsp: true
 ";
 
@@ -88,9 +88,9 @@ fn missing_services_cause_one_warning_each() {
         let names = warnings
             .iter()
             .map(|text| text.split(' ').next().unwrap_or_default());
-        let expected = ["\"gateway\"", "\"ocsp\""];
+        let expected = ["\"streaming\"", "\"ocsp\""];
         assert_eq!(names.collect::<Vec<_>>(), expected, "{warnings:?}");
-        assert!(warnings[0].contains("other clusters"), "{}", warnings[0]);
+        assert!(warnings[0].contains("NATS Streaming"), "{}", warnings[0]);
     });
 }
 

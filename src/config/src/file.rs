@@ -213,10 +213,10 @@ mod tests {
 
     #[test]
     fn unknown_options_are_reported() {
-        let text = "gateway { name: A }\nbogus: 1\nV = 1\nport = $V\nOCSP_CACHE: true";
+        let text = "streaming { id: A }\nbogus: 1\nV = 1\nport = $V\nOCSP_CACHE: true";
         let warnings = warnings(text);
         assert_eq!(warnings.len(), 3);
-        assert!(warnings[0].starts_with("t.conf:1:1: \"gateway\" is not supported: "));
+        assert!(warnings[0].starts_with("t.conf:1:1: \"streaming\" is not supported: "));
         assert_eq!(warnings[1], "t.conf:2:1: unknown field \"bogus\"");
         assert!(warnings[2].starts_with("t.conf:5:1: \"OCSP_CACHE\" is not supported: "));
     }

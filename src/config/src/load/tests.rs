@@ -382,9 +382,9 @@ fn strict_refuses_the_settings_that_a_check_counts() {
     let Outcome::Run { source, .. } = run(&["--strict", "-c", &path]) else {
         panic!("the server does not start");
     };
-    std::fs::write(&path, format!("{login}gateway {{ port: 1 }}")).unwrap();
+    std::fs::write(&path, format!("{login}streaming {{ id: A }}")).unwrap();
     let errors = source.read(&Options::default(), &|_| None).unwrap_err();
-    assert!(errors[0].contains("\"gateway\" is not"), "{errors:?}");
+    assert!(errors[0].contains("\"streaming\" is not"), "{errors:?}");
 }
 
 #[test]

@@ -57,6 +57,7 @@ pub(crate) const BLOCK: &[Opt<GatewayOptions>] = &[
     Opt {
         keys: &["name"],
         about: "Name of this cluster. The `cluster` block must have the same one, or none.",
+        example: "EAST",
         effect: Effect::Set(|gateway, value| {
             gateway.name = name(value)?;
             Ok(())
@@ -71,6 +72,7 @@ pub(crate) const BLOCK: &[Opt<GatewayOptions>] = &[
     Opt {
         keys: &["listen"],
         about: "Address and port for gateways in one value.",
+        example: "\"0.0.0.0:7222\"",
         effect: Effect::Set(|gateway, value| {
             let (host, number) = listen(value)?;
             gateway.port = port(number)?;
@@ -132,6 +134,7 @@ pub(crate) const BLOCK: &[Opt<GatewayOptions>] = &[
         keys: &["gateways"],
         about: "The clusters to dial. The server skips its own, so all can share one list. It \
                 also dials the clusters that it discovers.",
+        example: "[{name: WEST, url: \"nats://west.example.com:7222\"}]",
         change: Change::Live,
         effect: Effect::Read(|gateway, entry, findings| {
             let value = &entry.value;

@@ -36,6 +36,10 @@ pub(super) fn file_around(path: &str) -> String {
         "leafnodes.remotes.proxy" => {
             "leaf { remotes: [{url: 'ws://h', proxy { URL: 'http://p:1', @ } }] }".into()
         }
+        "gateway" => "gateway { NAME: A, PORT: 1, @ }".into(),
+        "gateway.gateways" => {
+            "gateway { name: A, port: 1, gateways: [{NAME: B, URL: 'nats://h:1', @ }] }".into()
+        }
         "cluster" => "cluster { port: 1, @ }".into(),
         "websocket" => "websocket { port: 1, no_tls: true, @ }".into(),
         "accounts.NAME" => account("@"),

@@ -92,6 +92,10 @@ pub(super) fn file(path: &str, entry: &str) -> String {
             "leafnodes.remotes",
             &format!("proxy {{\n{entry}\nURL: 'http://p:1' }}"),
         ),
+        Some((_, "gateways")) => file(
+            "gateway",
+            &format!("gateways: [{{\n{entry}\nNAME: B, URL: 'nats://h:1' }}]"),
+        ),
         Some((_, "users")) => user(entry),
         Some((_, "limits.batch")) => file("jetstream.limits", &format!("batch {{\n{entry}\n}}")),
         Some((outer, inner)) => file(outer, &format!("{inner} {{\n{entry}\n}}")),
@@ -99,6 +103,7 @@ pub(super) fn file(path: &str, entry: &str) -> String {
         None if ["cluster", "leafnodes"].contains(&path) => {
             format!("{path} {{\n{entry}\nPORT: 1 }}")
         }
+        None if path == "gateway" => format!("gateway {{\n{entry}\nNAME: A, PORT: 1 }}"),
         None if path == "websocket" => format!("websocket {{\n{entry}\nPORT: 1, NO_TLS: true }}"),
         None => format!("{path} {{\n{entry}\n}}"),
     }

@@ -11,7 +11,7 @@ const OPTIONS_HEAD: &str = "\
 # Options
 
 This page lists the keys and flags that work, and [full.conf](../../full.conf) shows most keys as a
-[file](configuration.md). Those for [accounts](options-accounts.md), [streams](options-streams.md) and [leaf nodes](options-leafnodes.md), and the [missing ones](options-missing.md) have pages of their own.
+[file](configuration.md). Those for [accounts](options-accounts.md), [streams](options-streams.md), [leaf nodes](options-leafnodes.md) and [gateways](options-gateways.md), and the [missing ones](options-missing.md) have pages of their own.
 
 `tls.verify` stands for the key `verify` in the block `tls`. Further names in a row are aliases, or flags. A flag takes precedence over the
 file, and can have one dash or two.
@@ -37,6 +37,13 @@ const LEAVES_HEAD: &str = "\
 # Options for leaf nodes
 
 This page lists the keys for [leaf nodes](leafnodes.md), in the form of [options.md](options.md).
+";
+
+/// Text at the top of `options-gateways.md`.
+const GATEWAYS_HEAD: &str = "\
+# Options for gateways
+
+This page lists the keys for [gateways](gateways.md), in the form of [options.md](options.md).
 ";
 
 /// Text at the top of `options-missing.md`, up to the rows of its table.
@@ -77,7 +84,12 @@ pub(super) fn files() -> Vec<(&'static str, String)> {
     let of_streams = tables.split_off(tables.len() - stream_tables().len());
     let of_accounts = tables.split_off(tables.len() - account_tables().len());
     let of_leaves = Vec::from_iter(tables.extract_if(.., |it| it.title == "Leaf nodes"));
+    let of_gateways = Vec::from_iter(tables.extract_if(.., |it| it.title == "Gateways"));
     vec![
+        (
+            "configs/manual/reference/options-gateways.md",
+            page(GATEWAYS_HEAD, &of_gateways),
+        ),
         (
             "configs/manual/reference/options-leafnodes.md",
             page(LEAVES_HEAD, &of_leaves),
