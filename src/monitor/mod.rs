@@ -90,6 +90,11 @@ impl ActiveConfig {
         self.options.leaves.is_some()
     }
 
+    /// Returns whether the server may have connections to other clusters.
+    pub fn has_gateways(&self) -> bool {
+        self.options.gateway.is_some()
+    }
+
     /// Returns the TLS configuration of a port, or `None` if there is no such port with TLS.
     fn tls(&self, kind: PortKind) -> Option<&TlsServer> {
         self.ports.get(kind)?.tls.as_ref()

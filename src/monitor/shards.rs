@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_core::engine::snapshot::{
-    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals, Page, SubSnapshot,
-    SubjectCount,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, GatewaysSnapshot, LeafSnapshot, OwnerTotals,
+    Page, SubSnapshot, SubjectCount,
 };
 use gnatsd_core::route::Membership;
 use gnatsd_edge::shard::control::{Control, RouteReport, ShardReport, started};
@@ -49,6 +49,9 @@ pub(super) trait ShardQueries: Send + Sync {
 
     /// Returns the leaf connections that match `query`, ignoring the query's cursor and limit.
     fn leaves(&self, query: ConnQuery) -> Result<Vec<LeafSnapshot>, ShardUnavailable>;
+
+    /// Returns the other clusters and their connections, and `with_accounts` also their interest.
+    fn gateways(&self, with_accounts: bool) -> Result<GatewaysSnapshot, ShardUnavailable>;
 
     /// Calls `take` for each connection that matches `query`, ignoring the query's cursor and
     /// limit.
@@ -234,12 +237,13 @@ impl ShardQueries for Shards {
     }
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
-        // If there are routes, the last shard owns them.
-        let shard = started(&self.handles).last().ok_or(ShardUnavailable)?;
-        let response = send(shard, Control::Routes)?;
-        response
-            .recv_timeout(PAGE_TIME_MAX)
-            .map_err(|_| ShardUnavailable)
+        ask_last(self, Control::Routes)
+    }
+
+    fn gateways(&self, with_accounts: bool) -> Result<GatewaysSnapshot, ShardUnavailable> {
+        ask_last(self, |to| {
+            Control::Summary(Summary::Gateways(with_accounts, to))
+        })
     }
 
     fn connections(
@@ -283,6 +287,17 @@ fn send<T>(
     let (to, response) = bounded(1);
     let is_sent = shard.offer(request(to));
     is_sent.then_some(response).ok_or(ShardUnavailable)
+}
+
+/// Returns the response of the last shard, which owns the connections to other servers.
+fn ask_last<T>(
+    shards: &Shards,
+    request: impl FnOnce(Sender<T>) -> Control,
+) -> Result<T, ShardUnavailable> {
+    let shard = started(&shards.handles).last().ok_or(ShardUnavailable)?;
+    send(shard, request)?
+        .recv_timeout(PAGE_TIME_MAX)
+        .map_err(|_| ShardUnavailable)
 }
 
 /// Sends a request to each shard at once, and returns their responses in order. `request` gets the

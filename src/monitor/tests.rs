@@ -13,8 +13,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use gnatsd_config::Options;
 use gnatsd_core::engine::snapshot::{
-    AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals,
-    ShardStats, SubSnapshot, SubjectCount, Traffic,
+    AccountTotals, ConnAccount, ConnLoad, ConnQuery, ConnSnapshot, GatewaysSnapshot, LeafSnapshot,
+    OwnerTotals, ShardStats, SubSnapshot, SubjectCount, Traffic,
 };
 use gnatsd_core::interest::{AccountId, ConnKey};
 use gnatsd_core::port::{PortKind, Ports};
@@ -138,6 +138,10 @@ impl ShardQueries for Arc<FakeShards> {
 
     fn routes(&self) -> Result<RouteReport, ShardUnavailable> {
         Ok(self.routes.clone())
+    }
+
+    fn gateways(&self, _: bool) -> Result<GatewaysSnapshot, ShardUnavailable> {
+        Ok(GatewaysSnapshot::default())
     }
 
     fn loads(&self) -> Result<Vec<ConnLoad>, ShardUnavailable> {

@@ -85,6 +85,16 @@ const JSZ: Action = Action::Page(
         Opt("stream_leader_only", Flag("1"), "stream-leader-only"),
     ],
 );
+const GATEWAYZ: Action = Action::Page(
+    "/gatewayz",
+    &[
+        Opt("name", Text, "gw_name"),
+        Opt("accounts", Flag("1"), "accs"),
+        Opt("account_name", Text, "acc_name"),
+        Opt("subscriptions_detail", Flag("detail"), "subs"),
+        Opt("subscriptions", Flag("1"), "subs"),
+    ],
+);
 const LEAFZ: Action = Action::Page(
     "/leafz",
     &[
@@ -133,7 +143,7 @@ const FOR_ANY_SERVER: [(&str, Action); 15] = [
     ("SUBSZ", SUBSZ),
     ("ROUTEZ", ROUTEZ),
     ("ACCOUNTZ", ACCOUNTZ),
-    ("GATEWAYZ", Action::Page("/gatewayz", &[])),
+    ("GATEWAYZ", GATEWAYZ),
     ("LEAFZ", LEAFZ),
     ("JSZ", JSZ),
     // Tools wait for their timeout if one server of a cluster does not answer.

@@ -227,6 +227,64 @@ function leafRows(snapshot, search) {
 
 const isNotUp = (row) => row.state !== "up";
 
+/** Columns for the state of a gateway or a leaf connection. */
+const LINE_STATE = [
+  state("State", field("state"), (row) => (isNotUp(row) ? "warning" : "good"), { width: 4 }),
+  number("Since", field("age"), duration, {
+    hint: "Time since the connection was opened or has ended",
+  }),
+];
+
+/** Columns for the traffic of a gateway or a leaf connection. */
+const LINE_TRAFFIC = [
+  from("wide", SUBSCRIPTIONS),
+  from("wide", ROUND_TRIP),
+  from("medium", MSGS_IN),
+  from("medium", MSGS_OUT),
+  from("large", PENDING),
+];
+
+/** Returns the end of a note that counts the dropped messages, if there are any. */
+const dropped = (number) => (number > 0 ? ` · ${counted(number, "message")} dropped` : "");
+
+/** Returns a row for each listed or discovered cluster. */
+function gatewayRows({ gateways, now }) {
+  return (gateways ?? []).map((row) => {
+    const place = row.state === "down" ? row.last_error : address(row.ip, row.port);
+    return {
+      ...row,
+      remark: [!row.is_listed && "discovered", place].filter(Boolean).join(" · "),
+      age: row.down_ms ?? now - row.start,
+    };
+  });
+}
+
+const gateways = () => ({
+  title: "Other clusters",
+  limit: 6,
+  key: field("name"),
+  order: (a, b) => isNotUp(b) - isNotUp(a) || by(field("name"))(a, b),
+  isMarked: isNotUp,
+  columns: [
+    name("Cluster", field("name"), { remark: field("remark") }),
+    ...LINE_STATE,
+    number("Inbound", field("inbound_count"), exact, {
+      from: "large",
+      hint: "Servers of that cluster that send their messages to this server",
+    }),
+    ...LINE_TRAFFIC,
+  ],
+  select: (snapshot, search) => {
+    const rows = gatewayRows(snapshot);
+    return {
+      rows: rows.filter((row) => matches(search, row.name, row.remark, row.state)),
+      note: countStates(rows) + dropped(snapshot.totals.dropped_at_gateways),
+      empty: "No other cluster is known.",
+      isHidden: !snapshot.gateways,
+    };
+  },
+});
+
 const leaves = () => ({
   title: "Leaf connections",
   limit: 6,
@@ -236,15 +294,8 @@ const leaves = () => ({
   columns: [
     name("Server", (row) => row.name || "unnamed", { remark: field("remark") }),
     from("large", USER),
-    state("State", field("state"), (row) => (isNotUp(row) ? "warning" : "good"), { width: 4 }),
-    number("Since", field("age"), duration, {
-      hint: "Time since the connection was opened or has ended",
-    }),
-    from("wide", SUBSCRIPTIONS),
-    from("wide", ROUND_TRIP),
-    from("medium", MSGS_IN),
-    from("medium", MSGS_OUT),
-    from("large", PENDING),
+    ...LINE_STATE,
+    ...LINE_TRAFFIC,
   ],
   select: (snapshot, search) => {
     const { server, totals, leaves, down_remotes } = snapshot;
@@ -253,7 +304,7 @@ const leaves = () => ({
     const part = isPart ? " · the slowest, busiest and newest are listed" : "";
     return {
       rows: leafRows(snapshot, search),
-      note: `${exact(totals.leafnodes)} up${down}${part}`,
+      note: `${exact(totals.leafnodes)} up${down}${dropped(totals.dropped_at_leafnodes)}${part}`,
       empty: "No leaf node is connected.",
       isHidden: !server.has_leaves,
     };
@@ -580,6 +631,7 @@ export function createTables(actions) {
   const definitions = {
     shards,
     routes,
+    gateways,
     leaves,
     streams,
     consumers,

@@ -215,7 +215,7 @@ struct Connz<'a> {
 
 /// Details of one connection in a `/connz` response.
 #[derive(Debug, Serialize)]
-struct ConnInfo {
+pub(super) struct ConnInfo {
     cid: u64,
     kind: &'static str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -312,7 +312,7 @@ impl<'a> Connz<'a> {
         }
         let shown = shown
             .into_iter()
-            .map(|conn| ConnInfo::new(request, conn, parameters, now));
+            .map(|conn| ConnInfo::new(request, conn, (parameters.subs, parameters.auth), now));
         let mut connections: Vec<ConnInfo> = shown.collect();
         if parameters.subs == Subs::Detail {
             let open = connections
@@ -491,18 +491,35 @@ fn count_connections(reports: &[ShardReport], state: State, closed_max: u64) -> 
 }
 
 impl ConnInfo {
-    fn new(request: &Request<'_>, conn: ConnSnapshot, parameters: Parameters, now: Time) -> Self {
+    /// Describes a connection without its login and its subjects.
+    pub(super) fn plain(request: &Request<'_>, conn: ConnSnapshot) -> Self {
+        ConnInfo::new(
+            request,
+            conn,
+            (Subs::Count, false),
+            request.pages.clock.now(),
+        )
+    }
+
+    fn new(
+        request: &Request<'_>,
+        conn: ConnSnapshot,
+        (subs, auth): (Subs, bool),
+        now: Time,
+    ) -> Self {
         let (tls_version, tls_cipher_suite) = tls_names(&conn).unzip();
         let subjects = conn.subjects.iter();
         let subjects = subjects.map(|subject| String::from_utf8_lossy(subject).into_owned());
-        let (subscriptions_list, subscriptions_list_detail) = match parameters.subs {
+        let (subscriptions_list, subscriptions_list_detail) = match subs {
             Subs::Detail => (
                 Vec::new(),
-                subjects.map(|s| SubInfo::of_closed(s, conn.cid)).collect(),
+                subjects
+                    .map(|s| SubInfo::of_subject(s, None, conn.cid))
+                    .collect(),
             ),
             Subs::Count | Subs::Subjects => (subjects.collect(), Vec::new()),
         };
-        let account = account_name(request, &conn).filter(|_| parameters.auth);
+        let account = account_name(request, &conn).filter(|_| auth);
         let account = account.map(str::to_owned);
         let time = |at| request.time(at);
         let end = conn.stop.map_or(now, |(at, _)| at);
@@ -534,15 +551,11 @@ impl ConnInfo {
             tls_cipher_suite,
             tls_peer_certs: Vec::new(),
             tls_first: conn.encryption.is_some_and(|tls| tls.is_first),
-            authorized_user: if parameters.auth {
-                conn.user
-            } else {
-                Box::default()
-            },
+            authorized_user: if auth { conn.user } else { Box::default() },
             name_tag: account
                 .as_ref()
                 .map(|it| request.config.accounts.name_tag(it).to_owned()),
-            origin: conn.origin.filter(|_| parameters.auth).map(|it| it.shown()),
+            origin: conn.origin.filter(|_| auth).map(|it| it.shown()),
             account,
             subscriptions_list,
             subscriptions_list_detail,
@@ -561,7 +574,7 @@ fn reason_text(kind: PortKind, reason: CloseReason) -> String {
 
 // serde passes fields by reference.
 #[allow(clippy::trivially_copy_pass_by_ref)]
-fn is_zero(number: &u64) -> bool {
+pub(super) fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 

@@ -8,6 +8,7 @@ mod account_detail;
 mod accounts;
 mod connz;
 mod figures;
+mod gatewayz;
 mod healthz;
 mod jsz;
 mod leafz;
@@ -15,7 +16,6 @@ mod members;
 mod metrics;
 mod root;
 mod routez;
-mod services;
 mod statez;
 mod statsz;
 mod subjectz;
@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use gnatsd_core::engine::snapshot::RemoteSnapshot;
+use gnatsd_core::engine::snapshot::{GatewaysSnapshot, RemoteSnapshot};
 use gnatsd_core::time::Time;
 use gnatsd_edge::shard::clock::Clock;
 use gnatsd_edge::shard::control::Control;
@@ -87,7 +87,10 @@ const PAGES: &[Page] = &[
     },
     Page::new("/accountz", account_detail::accountz),
     Page::new("/accstatz", accounts::accstatz),
-    Page::new("/gatewayz", services::gatewayz),
+    Page {
+        effort: gatewayz::effort,
+        ..Page::new("/gatewayz", gatewayz::page)
+    },
     Page {
         effort: |_| Effort::List,
         ..Page::new("/leafz", leafz::page)
@@ -198,6 +201,14 @@ impl Request<'_> {
         match self.config.has_leaves() {
             true => Ok(self.pages.shards.routes()?.remotes),
             false => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns the other clusters and their connections, and `with_accounts` also their interest.
+    fn gateways(&self, with_accounts: bool) -> Result<GatewaysSnapshot, ShardUnavailable> {
+        match self.config.has_gateways() {
+            true => self.pages.shards.gateways(with_accounts),
+            false => Ok(GatewaysSnapshot::default()),
         }
     }
 

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::accounts::Messages;
 use super::figures::ByKind;
+use super::gatewayz::{ClusterUsage, cluster_usages};
 use super::{Content, PageError, Request, jsz};
 use crate::monitor::process;
 use crate::monitor::shards::sum;
@@ -34,6 +35,8 @@ struct Statsz {
     stalled_clients: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     routes: Vec<RouteStats>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    gateways: Vec<GatewayStats>,
     active_servers: usize,
     gomaxprocs: usize,
     #[serde(skip_serializing_if = "Map::is_empty")]
@@ -60,6 +63,30 @@ impl From<RouteSnapshot> for RouteStats {
             received: Messages::new(conn.in_msgs, conn.in_bytes),
             pending: conn.pending_bytes,
         }
+    }
+}
+
+/// Statistics of the connections with another cluster.
+#[derive(Serialize)]
+struct GatewayStats {
+    gwid: u64,
+    name: String,
+    sent: Messages,
+    received: Messages,
+    inbound_connections: usize,
+}
+
+impl GatewayStats {
+    /// Returns `None` for a cluster without an outbound connection.
+    fn new(of: ClusterUsage<'_>) -> Option<Self> {
+        let traffic = of.usage.traffic;
+        Some(GatewayStats {
+            gwid: of.outbound?.cid,
+            name: of.cluster.name.clone(),
+            sent: Messages::new(traffic.out_msgs, traffic.out_bytes),
+            received: Messages::new(traffic.in_msgs, traffic.in_bytes),
+            inbound_connections: of.inbound_count,
+        })
     }
 }
 
@@ -108,6 +135,10 @@ pub(super) fn page(request: &Request<'_>, active_servers: usize) -> Result<Conte
         stale_connection_stats: ByKind::stale_connections(&all),
         stalled_clients: sum(&all, |r| r.engine.stalled_clients),
         routes: routes.into_iter().map(RouteStats::from).collect(),
+        gateways: cluster_usages(&request.gateways(false)?)
+            .into_iter()
+            .filter_map(GatewayStats::new)
+            .collect(),
         active_servers,
         gomaxprocs: clients.len(),
         jetstream: jsz::summary(pages),

@@ -258,13 +258,13 @@ pub(super) fn fill_details(
 }
 
 impl SubInfo {
-    /// Describes a subscription of the closed connection `cid`. Only its subject is still known.
-    pub(super) fn of_closed(subject: String, cid: u64) -> Self {
+    /// Describes a subscription of the connection `cid`, which is closed or a gateway.
+    pub(super) fn of_subject(subject: String, qgroup: Option<String>, cid: u64) -> Self {
         SubInfo {
             account: None,
             account_tag: None,
             subject,
-            qgroup: None,
+            qgroup,
             sid: String::new(),
             msgs: 0,
             max: 0,

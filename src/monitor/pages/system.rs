@@ -84,6 +84,23 @@ impl Pages {
         Some(Vec::from_iter(ids))
     }
 
+    /// Returns the names of the other clusters that get the messages of this server. `None` if a
+    /// shard does not respond.
+    pub fn connected_clusters(&self) -> Option<BTreeSet<String>> {
+        let clusters = self
+            .request(&Query::default())
+            .gateways(false)
+            .ok()?
+            .clusters;
+        Some(
+            clusters
+                .into_iter()
+                .filter(|it| it.is_up())
+                .map(|it| it.name)
+                .collect(),
+        )
+    }
+
     /// Returns whether `account` has a connection to a hub.
     pub fn reaches_hub(&self, account: &str) -> bool {
         let remotes = self.shards.routes().unwrap_or_default().remotes;

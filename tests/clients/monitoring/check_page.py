@@ -333,6 +333,23 @@ def state_names_its_causes(browser: Browser, program: str) -> None:
         expect(page.locator("#state")).to_have_text("Draining")
 
 
+def other_clusters_are_listed(browser: Browser, program: str) -> None:
+    name = "<svg/onload=alert(1)>"
+    with configured(program, f'gateway {{ name: "{name}", listen: "127.0.0.1:-1" }}') as west:
+        address = wait_for("the port for gateways", lambda: re.search(r"gateways connections on (\S+)\s", west.log()))[1]
+        text = f'gateway {{ name: EAST, listen: "127.0.0.1:-1", gateways: [{{ name: "{name}", url: "nats://{address}" }}] }}'
+        with configured(program, text) as east, Client(east, "till"), opened(browser, east) as page:
+            expect(titles(page, "gateways")).to_have_text([name])
+            expect(page.locator("#gateways .head p")).to_have_text("1 up")
+            expect(rows(page, "gateways")).to_contain_text(address)
+            west.stop()
+            expect(page.locator("#state")).to_have_text("Degraded")
+            expect(page.locator("#causes")).to_contain_text(name)
+            expect(page.locator("#gateways .head p")).to_have_text("0 up, 1 down")
+            assert_accessible(page)
+            assert_fits(page)
+
+
 def leaves_and_a_lost_hub_are_listed(browser: Browser, program: str) -> None:
     name = "<svg/onload=alert(1)>"
     with configured(program, 'server_name: hub, leafnodes { listen: "127.0.0.1:-1" }') as hub:
@@ -485,6 +502,7 @@ CHECKS = [
     failed_polls_have_their_own_states,
     state_names_its_causes,
     leaves_and_a_lost_hub_are_listed,
+    other_clusters_are_listed,
     accounts_stay_apart_and_each_text_finds_its_row,
     streams_show_their_size_and_consumers_their_backlog,
     trouble_is_found_among_many_streams,

@@ -7,7 +7,8 @@ use crossbeam_channel::Sender;
 use gnatsd_access::tls::PeerCertificate;
 use gnatsd_core::engine::Engine;
 use gnatsd_core::engine::snapshot::{
-    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, LeafSnapshot, OwnerTotals, Page, SubjectCount,
+    AccountTotals, ConnLoad, ConnQuery, ConnSnapshot, GatewaysSnapshot, LeafSnapshot, OwnerTotals,
+    Page, SubjectCount,
 };
 use gnatsd_core::interest::ConnKey;
 use gnatsd_core::route::Membership;
@@ -37,6 +38,8 @@ pub enum Summary {
     Closed(usize, usize, Sender<Vec<ConnSnapshot>>),
     /// Requests a page of the established leaf connections.
     Leaves(ConnQuery, Sender<Page<LeafSnapshot>>),
+    /// Requests the other clusters and their connections, with their interest if the flag is set.
+    Gateways(bool, Sender<GatewaysSnapshot>),
     /// Requests the sample of subjects.
     Subjects(Sender<Vec<SubjectCount>>),
     /// Requests a page of the certificates of the clients with these ids, with the cursor to start
@@ -58,6 +61,9 @@ impl Summary {
             Summary::Open(wanted, to) => drop(to.try_send(engine.connections_at(&wanted, now))),
             Summary::Closed(count, slow, to) => drop(to.try_send(engine.last_closed(count, slow))),
             Summary::Leaves(query, to) => drop(to.try_send(engine.leaves_page(&query))),
+            Summary::Gateways(with_accounts, to) => {
+                drop(to.try_send(engine.gateways(with_accounts, now)))
+            }
             Summary::Subjects(to) => drop(to.try_send(engine.subject_counts(now))),
             Summary::Certificates(ids, from, to) => {
                 drop(to.try_send(certificates_page(sockets, &ids, from)))

@@ -123,7 +123,7 @@ impl Figure {
         match self.source {
             Source::Server(value) => value(varz),
             Source::Sum(read) | Source::SumAndEachShard(read) => sum(&varz.reports, read).into(),
-            Source::SumOfClients(read) => ByKind::new(&varz.reports, read, 0).clients.into(),
+            Source::SumOfClients(read) => ByKind::new(&varz.reports, read, 0, 0).clients.into(),
             Source::SumByKind(split) => json!(split(&varz.reports)),
             Source::EachShard(_) | Source::EachShardText(_) => Value::Null,
         }
@@ -177,16 +177,23 @@ pub(super) struct ByKind {
 impl ByKind {
     pub(super) fn slow_consumers(reports: &[ShardReport]) -> Self {
         let leafs = sum(reports, |r| r.engine.slow_leaves);
-        ByKind::new(reports, |r| r.engine.slow_consumers, leafs)
+        let gateways = sum(reports, |r| r.engine.slow_gateways);
+        ByKind::new(reports, |r| r.engine.slow_consumers, leafs, gateways)
     }
 
     pub(super) fn stale_connections(reports: &[ShardReport]) -> Self {
         let leafs = sum(reports, |r| r.engine.stale_leaves);
-        ByKind::new(reports, |r| r.engine.stale_connections, leafs)
+        let gateways = sum(reports, |r| r.engine.stale_gateways);
+        ByKind::new(reports, |r| r.engine.stale_connections, leafs, gateways)
     }
 
-    /// Splits a counter, of which `leafs` belong to leaf connections.
-    fn new(reports: &[ShardReport], read: fn(&ShardReport) -> u64, leafs: u64) -> Self {
+    /// Splits a counter, of which `leafs` belong to leaf connections, and `gateways` to gateways.
+    fn new(
+        reports: &[ShardReport],
+        read: fn(&ShardReport) -> u64,
+        leafs: u64,
+        gateways: u64,
+    ) -> Self {
         let sum = |owns_routes| {
             let reports = reports.iter();
             let reports = reports.filter(|report| report.owns_routes == owns_routes);
@@ -194,8 +201,8 @@ impl ByKind {
         };
         ByKind {
             clients: sum(false),
-            routes: sum(true).saturating_sub(leafs),
-            gateways: 0,
+            routes: sum(true).saturating_sub(leafs + gateways),
+            gateways,
             leafs,
         }
     }

@@ -176,7 +176,11 @@ pub(super) const FIGURES: &[Figure] = &[
     field("gomaxprocs", Sum(|r| u64::from(!r.owns_routes))),
     field("leafnodes", Sum(|r| r.engine.leaves))
         .gauge("leafnodes", "Open connections to leaf nodes and hubs."),
-    field("gateway", Server(|_| json!({}))),
+    field("gateways", Sum(|r| r.engine.gateways)).gauge(
+        "gateways",
+        "Other clusters that this server is connected to.",
+    ),
+    field("gateway", Server(gateway)),
     field("leaf", Server(leaf)),
     field("mqtt", Server(mqtt)),
     field(
@@ -253,6 +257,10 @@ pub(super) const FIGURES: &[Figure] = &[
     .counter(
         "dropped_at_leafnodes",
         "Messages dropped at a leaf connection, for any reason.",
+    ),
+    field("dropped_at_gateways", Sum(|r| r.engine.dropped_at_gateways)).counter(
+        "dropped_at_gateways",
+        "Messages dropped at a connection to another cluster, for any reason.",
     ),
     field("denied_operations", Server(denied_operations))
         .counter(
@@ -360,10 +368,10 @@ pub(super) const FIGURES: &[Figure] = &[
         .counter("rescues", "Work found without a wake-up, which is a bug."),
 ];
 
-/// Returns the `cluster` object for `/varz`, which is empty for a standalone server.
+/// Returns the `cluster` object for `/varz`, which has at most a name without routes.
 fn cluster(page: &Varz<'_>) -> Value {
     let Some(cluster) = &page.options.cluster else {
-        return json!({});
+        return object([("name", page.options.cluster_name().into())]);
     };
     let urls = cluster.routes.iter();
     let urls: Vec<String> = urls.map(|url| host_port(&url.host, url.port)).collect();
@@ -478,6 +486,45 @@ fn pinned_certs(tls: Option<&TlsOptions>) -> Value {
         .map(hex)
         .collect();
     if_not_empty(&pinned)
+}
+
+/// Returns the `gateway` object without the logins. It is empty without that block.
+fn gateway(page: &Varz<'_>) -> Value {
+    let (kind, config) = (PortKind::Gateway, &page.request.config);
+    let (Some(options), Some(address)) = (&page.options.gateway, page.options.address(kind)) else {
+        return json!({});
+    };
+    let tls = options.tls.as_ref();
+    let listed = options.clusters.iter().map(|it| {
+        let urls = Value::from_iter(it.remote.urls.iter().map(ToString::to_string));
+        json!({"name": it.remote.name, "urls": urls})
+    });
+    let port = config.ports.get(kind).map_or(0, |it| it.number);
+    let (shown_host, shown_port) = address.advertised(port);
+    let advertise = address.advertise.map(|_| host_port(shown_host, shown_port));
+    object([
+        ("name", options.name.as_str().into()),
+        ("host", address.host.into()),
+        ("port", port.into()),
+        ("auth_timeout", options.login.timeout.as_secs_f64().into()),
+        ("tls_timeout", tls.map(|it| it.timeout.as_secs_f64()).into()),
+        ("tls_required", if_true(tls.is_some())),
+        ("tls_verify", if_true(tls.is_some())),
+        ("advertise", advertise.into()),
+        (
+            "connect_retries",
+            if_not_0(options.connect_retries as usize),
+        ),
+        (
+            "gateways",
+            (!options.clusters.is_empty())
+                .then(|| Value::from_iter(listed))
+                .into(),
+        ),
+        ("reject_unknown", if_true(options.rejects_unknown)),
+        ("write_deadline", options.write_deadline.map(nanos).into()),
+        ("tls_cert_not_after", certificate_end(config.tls(kind))),
+    ])
 }
 
 /// Returns the `leaf` object, which is empty without a port for leaf nodes and without remotes.

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 
 use gnatsd_core::accounts::{Accounts, DEFAULT_ACCOUNT};
-use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot};
+use gnatsd_core::engine::snapshot::{ConnQuery, ConnSnapshot, GatewaySnapshot, GatewaysSnapshot};
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::exposition::{Exposition, Type};
 use crate::monitor::pages::figures::Varz;
+use crate::monitor::pages::gatewayz::is_configured;
 use crate::monitor::pages::subsz::Subsz;
 use crate::monitor::pages::{PageError, healthz};
 use crate::monitor::query::{LIMIT_DEFAULT, Query};
@@ -40,21 +41,31 @@ const ACCOUNT_SERIES: [(&str, fn(&Usage) -> u64); 9] = [
     ("slow_consumers", |u| u.slow_consumers),
 ];
 
-/// Series of each leaf connection, in the same form.
-#[allow(clippy::type_complexity, reason = "the comment above names the parts")]
-const LEAF_SERIES: [(&str, fn(&ConnSnapshot) -> f64); 7] = [
-    ("info", |_| 1.0),
+/// Series of a connection: the end of the name, and the value.
+type ConnSeries = (&'static str, fn(&ConnSnapshot) -> f64);
+
+/// Series that leaf connections and gateways have in common.
+const TRAFFIC_SERIES: [ConnSeries; 5] = [
     ("conn_rtt", |it| it.rtt.unwrap_or_default().as_secs_f64()),
     ("conn_in_msgs", |it| it.in_msgs as f64),
     ("conn_out_msgs", |it| it.out_msgs as f64),
     ("conn_in_bytes", |it| it.in_bytes as f64),
     ("conn_out_bytes", |it| it.out_bytes as f64),
+];
+/// Further series of each leaf connection.
+const LEAF_SERIES: [ConnSeries; 2] = [
+    ("info", |_| 1.0),
     ("conn_subscriptions_total", |it| it.subscriptions as f64),
+];
+/// Further series of each gateway connection.
+const GATEWAY_SERIES: [ConnSeries; 2] = [
+    ("conn_pending_bytes", |it| it.pending_bytes as f64),
+    ("conn_subscriptions", |it| it.subscriptions as f64),
 ];
 /// Most leaf connections with series of their own.
 const LEAVES_MAX: usize = 1000;
 
-/// Writes the series for all pages that the exporter reads, except `/accstatz`.
+/// Writes the series for all pages that the exporter reads, except `/accstatz` and `/gatewayz`.
 pub(super) fn write(
     out: &mut Exposition,
     varz: &Varz<'_>,
@@ -151,7 +162,7 @@ fn write_leafz(out: &mut Exposition, varz: &Varz<'_>) -> Result<(), PageError> {
             it,
         )
     }));
-    for (end, read) in LEAF_SERIES {
+    for (end, read) in LEAF_SERIES.into_iter().chain(TRAFFIC_SERIES) {
         out.metric(&format!("leafz_{end}"), kind(end), FIELD_HELP);
         for ((account, ip, port, name), leaf) in &labelled {
             out.series(
@@ -167,6 +178,37 @@ fn write_leafz(out: &mut Exposition, varz: &Varz<'_>) -> Result<(), PageError> {
         }
     }
     Ok(())
+}
+
+/// Writes the series of each gateway connection of a server in the cluster `own`.
+pub(super) fn write_gatewayz(out: &mut Exposition, own: &str, state: &GatewaysSnapshot) {
+    for (side, is_outbound) in [("outbound", true), ("inbound", false)] {
+        let mut write = |end: &str, read: &dyn Fn(&GatewaySnapshot) -> f64| {
+            out.metric(
+                &format!("gatewayz_{side}_gateway_{end}"),
+                Type::Gauge,
+                FIELD_HELP,
+            );
+            for gateway in state
+                .connections
+                .iter()
+                .filter(|it| it.is_outbound == is_outbound)
+            {
+                let labels = [
+                    ("gateway_name", own),
+                    ("cid", &gateway.connection.cid.to_string()),
+                    ("remote_gateway_name", &gateway.cluster),
+                ];
+                out.series(&labels, read(gateway));
+            }
+        };
+        write("configured", &|it| {
+            is_configured(&state.clusters, it).into()
+        });
+        for (end, read) in GATEWAY_SERIES.into_iter().chain(TRAFFIC_SERIES) {
+            write(end, &|it| read(&it.connection));
+        }
+    }
 }
 
 /// Writes the sums over the open connections. Unlike those of the exporter, they cover all of them.

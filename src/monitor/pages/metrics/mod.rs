@@ -3,7 +3,8 @@
 //! The series of the server and of its shards come from the table in `figures.rs`, which also feeds
 //! `/varz`. Those of users, accounts and routes come from [`OWNER_SERIES`]. No label has the id of
 //! a connection or a text that a client can choose, so the number of series is limited. The
-//! exception are the names of streams and consumers, of which only some are listed.
+//! exception are the names of streams and consumers, of which only some are listed, and the
+//! exporter's series for leaves and gateways.
 
 mod exporter;
 mod exposition;
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use gnatsd_core::accounts::DEFAULT_ACCOUNT;
-use gnatsd_core::engine::snapshot::{OTHER_OWNERS, RemoteSnapshot};
+use gnatsd_core::engine::snapshot::{ClusterSnapshot, OTHER_OWNERS, RemoteSnapshot};
 use gnatsd_core::route::{MemberState, MemberStatus};
 use gnatsd_shards::TURN_LIMITS;
 use serde_json::Value;
@@ -119,6 +120,11 @@ pub(super) fn page(request: &Request<'_>) -> Result<Content, PageError> {
     write_accounts(&mut out, &varz, &survey)?;
     write_members(&mut out, &survey.membership.members);
     write_remotes(&mut out, &request.remotes()?);
+    if request.config.has_gateways() {
+        let gateways = request.gateways(false)?;
+        write_clusters(&mut out, &gateways.clusters);
+        exporter::write_gatewayz(&mut out, &varz.info.cluster, &gateways);
+    }
     let routes = survey
         .routes
         .iter()
@@ -318,6 +324,15 @@ fn write_remotes(out: &mut Exposition, remotes: &[RemoteSnapshot]) {
     out.metric("remote_up", Type::Gauge, help);
     for ((account, urls), is_up) in by_labels {
         out.series(&[("account", account), ("remote", &urls)], u8::from(is_up));
+    }
+}
+
+/// Writes which of the other clusters get the messages of this server.
+fn write_clusters(out: &mut Exposition, clusters: &[ClusterSnapshot]) {
+    let help = "Whether this server has a working connection to the listed or discovered cluster.";
+    out.metric("gateway_up", Type::Gauge, help);
+    for cluster in clusters {
+        out.series(&[("gateway", &cluster.name)], u8::from(cluster.is_up()));
     }
 }
 

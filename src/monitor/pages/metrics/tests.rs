@@ -186,17 +186,17 @@ fn manual_names_every_series_and_their_number() {
     let per_shard = two.len() - one.len();
     assert!(
         manual.contains(&format!(
-            "250 series for the server, {per_shard} for each shard"
+            "275 series for the server, {per_shard} for each shard"
         )),
         "{per_shard}"
     );
-    // A cluster, TLS, WebSocket and requests for further pages add up to 35 series.
+    // A cluster, gateways, TLS, WebSocket and requests for further pages add up to 50 series.
     let of_accounts = one
         .keys()
         .filter(|key| key.starts_with("accstatz_"))
         .count();
     assert!(
-        one.len() - per_shard - OWNER_SERIES.len() - of_accounts + 35 <= 250,
+        one.len() - per_shard - OWNER_SERIES.len() - of_accounts + 50 <= 275,
         "{}",
         one.len()
     );

@@ -13,13 +13,14 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use gnatsd_core::engine::snapshot::{ConnLoad, ConnQuery, ConnSnapshot};
+use gnatsd_core::engine::snapshot::{ConnLoad, ConnQuery, ConnSnapshot, GatewaysSnapshot};
 use gnatsd_core::port::PortKind;
 use gnatsd_core::time::Time;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::figures::Varz;
+use super::gatewayz::cluster_usages;
 use super::members::{DownRouteInfo, MemberInfo};
 use super::metrics::NO_USER;
 use super::subjectz::{self, BY_MSGS_RATE, SubjectInfo};
@@ -30,7 +31,7 @@ use crate::monitor::history::COLUMNS;
 use crate::monitor::shards::sum;
 use crate::monitor::survey::{Survey, Usages};
 use readings::{LISTED_MAX, Reading};
-use rows::{ConnRow, DownRemoteRow, LeafRow, Link, OwnerRow, Rates, user_label};
+use rows::{ConnRow, DownRemoteRow, GatewayRow, LeafRow, Link, OwnerRow, Rates, user_label};
 use search::Search;
 use streams::{StreamLists, StreamReading};
 
@@ -51,10 +52,12 @@ const OWNERS_MAX: usize = 100;
 /// Number of subjects in the list.
 const SUBJECTS_MAX: usize = 50;
 /// Fields of `/varz` that are repeated as `totals`.
-const TOTALS: [&str; 16] = [
+const TOTALS: [&str; 18] = [
     "connections",
     "mqtt_connections",
     "leafnodes",
+    "dropped_at_leafnodes",
+    "dropped_at_gateways",
     "total_connections",
     "subscriptions",
     "in_msgs",
@@ -96,6 +99,8 @@ struct Overview<'a> {
     members: Vec<MemberInfo<'a, i64>>,
     down_routes: Vec<DownRouteInfo<'a>>,
     down_remotes: Vec<DownRemoteRow<'a>>,
+    /// `None` without a block `gateway`.
+    gateways: Option<Vec<GatewayRow<'a>>>,
     users: Vec<OwnerRow<'a>>,
     /// `None` unless accounts are configured.
     accounts: Option<Vec<OwnerRow<'a>>>,
@@ -173,6 +178,8 @@ impl Sample {
         if has_accounts {
             reading.accounts = accounts::named_usages(request, &survey.loads)?;
         }
+        let gateways = request.gateways(false)?;
+        let gateways = gateway_rows(request, &gateways, previous, &mut reading);
         let down_routes = unexplained_routes(&survey.membership);
         let remotes = request.remotes()?;
         let members = survey.membership.members.iter();
@@ -203,6 +210,7 @@ impl Sample {
                 .filter_map(|it| DownRemoteRow::new(request, it))
                 .take(LISTED_MAX)
                 .collect(),
+            gateways: request.config.has_gateways().then_some(gateways),
             users,
             accounts: has_accounts.then(|| account_rows(request, previous, &reading)),
             subjects: subjects.map(|all| {
@@ -307,6 +315,22 @@ fn routes<'a>(
         Some(row)
     });
     Ok(rows.collect())
+}
+
+/// Returns a row for each other cluster, and adds its figures to `reading`.
+fn gateway_rows<'a>(
+    request: &Request<'_>,
+    state: &'a GatewaysSnapshot,
+    previous: &Reading,
+    reading: &mut Reading,
+) -> Vec<GatewayRow<'a>> {
+    let rows = cluster_usages(state).into_iter().map(|it| {
+        let name = it.cluster.name.as_str();
+        let rates = reading.of_owner(&it.usage, previous.gateways.get(name), previous.at);
+        reading.gateways.insert(name.into(), it.usage.clone());
+        GatewayRow::new(request, &it, rates)
+    });
+    rows.collect()
 }
 
 /// Returns the busiest of the users or accounts that `owners` selects from a reading.

@@ -39,6 +39,8 @@ pub(super) struct Reading {
     pub(super) routes: Usages,
     /// Accounts that have been used. Empty unless accounts are configured.
     pub(super) accounts: Usages,
+    /// Figures of the open connections with each other cluster.
+    pub(super) gateways: Usages,
 }
 
 impl Reading {
@@ -75,6 +77,7 @@ impl Reading {
             users: survey.users.clone(),
             routes: survey.routes.clone(),
             accounts: Usages::new(),
+            gateways: Usages::new(),
         };
         let (clients, leaves): (Vec<_>, Vec<_>) = all
             .into_iter()

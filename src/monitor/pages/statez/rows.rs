@@ -11,6 +11,7 @@ use crate::monitor::format::{cut, rounded};
 use crate::monitor::history::per_second;
 use crate::monitor::pages::Request;
 use crate::monitor::pages::connz::{account_name, tls_names, type_name};
+use crate::monitor::pages::gatewayz::ClusterUsage;
 use crate::monitor::survey::Usage;
 
 /// Traffic per second.
@@ -134,6 +135,39 @@ impl<'a> DownRemoteRow<'a> {
             down_ms: remote.down_for?.as_millis(),
             last_error: remote.last_error.as_deref().map(cut),
         })
+    }
+}
+
+/// Row of another cluster.
+#[derive(Serialize)]
+pub(super) struct GatewayRow<'a> {
+    #[serde(flatten)]
+    owner: OwnerRow<'a>,
+    state: &'static str,
+    is_listed: bool,
+    inbound_count: usize,
+    down_ms: Option<u128>,
+    last_error: Option<Cow<'a, str>>,
+}
+
+impl<'a> GatewayRow<'a> {
+    pub(super) fn new(request: &Request<'_>, of: &ClusterUsage<'a>, rates: Rates) -> Self {
+        let cluster = of.cluster;
+        GatewayRow {
+            owner: OwnerRow {
+                link: of.outbound.map(|conn| Link::new(request, conn)),
+                ..OwnerRow::new(&cluster.name, &of.usage, rates)
+            },
+            state: match cluster.down_for {
+                Some(_) => "down",
+                None if cluster.is_silent => "silent",
+                None => "up",
+            },
+            is_listed: cluster.is_listed(),
+            inbound_count: of.inbound_count,
+            down_ms: cluster.down_for.map(|it| it.as_millis()),
+            last_error: cluster.last_error.as_deref().map(cut),
+        }
     }
 }
 

@@ -401,6 +401,18 @@ pub struct ClusterSnapshot {
     pub last_error: Option<String>,
 }
 
+impl ClusterSnapshot {
+    /// Returns whether the configuration names the cluster.
+    pub fn is_listed(&self) -> bool {
+        !self.urls.is_empty()
+    }
+
+    /// Returns whether the cluster has an outbound connection on which it answers.
+    pub fn is_up(&self) -> bool {
+        self.down_for.is_none() && !self.is_silent
+    }
+}
+
 /// The other clusters, and the connections with them.
 #[derive(Clone, Debug, Default)]
 pub struct GatewaysSnapshot {
