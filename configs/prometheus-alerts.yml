@@ -213,6 +213,14 @@ groups:
           summary: "{{ $labels.server_id }}: A configured route is down{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Start that server, or correct the routes in the configuration."
 
+      - alert: GnatsdGatewayDown
+        expr: gnatsd_health_cause{cause="gateway_down"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: Another cluster is not reached{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "This cluster keeps working. Check the other one, the network and the login. If it is gone for good, take it out of gateways, and reload the configuration."
+
       - alert: GnatsdRemoteDown
         expr: gnatsd_health_cause{cause="remote_down"} == 1
         for: 2m

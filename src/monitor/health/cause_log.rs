@@ -77,6 +77,7 @@ mod tests {
 
     fn cause(kind: &str, item: &str) -> Cause {
         Cause {
+            section: "",
             kind: &KINDS[rank(kind).unwrap()],
             item: item.into(),
             text: format!("{item} is lost."),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gnatsd_core::accounts::AccountId;
-use gnatsd_core::engine::snapshot::{Drops, RemoteSnapshot};
+use gnatsd_core::engine::snapshot::{Drops, GatewaysSnapshot, RemoteSnapshot};
 use gnatsd_core::route::Membership;
 use gnatsd_core::time::Time;
 use gnatsd_logins::resolver::Facts as ResolverFacts;
@@ -56,6 +56,7 @@ pub(super) struct ShardFacts {
     pub(super) connections: u64,
     pub(super) membership: Membership,
     pub(super) remotes: Vec<RemoteSnapshot>,
+    pub(super) gateways: GatewaysSnapshot,
     pub(super) drops: Vec<Drops>,
     /// Connections that were closed as slow consumers.
     pub(super) slow_consumers: Events,

@@ -99,6 +99,7 @@ impl Kind {
             unnamed: 0,
             role_of_unnamed: None,
             verbs: None,
+            section: self.section,
         };
         (self.find)(facts, &mut found);
         let mut causes = found.finish(named);
@@ -122,6 +123,8 @@ pub(in crate::monitor) struct Cause {
     pub(in crate::monitor) text: String,
     /// What the operator can do about this cause.
     pub(in crate::monitor) remedy: String,
+    /// Id of the section of the start page with the details, or an empty string.
+    pub(super) section: &'static str,
     pub(super) role: Role,
 }
 
@@ -168,6 +171,8 @@ pub(super) struct Found {
     role_of_unnamed: Option<Role>,
     /// If the items are streams: what one of them does, and what several do.
     pub(super) verbs: Option<[&'static str; 2]>,
+    /// Section of the start page for the causes that are added next.
+    pub(super) section: &'static str,
 }
 
 impl Found {
@@ -222,6 +227,7 @@ impl Found {
                 item: item.into_owned(),
                 text,
                 remedy,
+                section: self.section,
                 role,
             });
         } else {
@@ -260,6 +266,7 @@ impl Found {
             item: OTHERS.to_owned(),
             text,
             remedy: self.kind.remedy.to_owned(),
+            section: self.section,
             role: self.role_of_unnamed.unwrap_or(self.role()),
         });
         causes

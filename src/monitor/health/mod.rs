@@ -282,6 +282,10 @@ impl Health {
             true => self.shards.routes()?,
             false => Default::default(),
         };
+        let gateways = match self.config.read().has_gateways() {
+            true => self.shards.gateways(false)?,
+            false => Default::default(),
+        };
         let now = self.clock.now();
         let slow_count = sum(&reports, |r| r.engine.slow_consumers - r.engine.full_leaves);
         let slow_consumers = self.answers().shards.slow_consumers.after(slow_count, now);
@@ -297,6 +301,7 @@ impl Health {
             connections: sum(&reports, |r| r.engine.connections),
             membership: routes.membership,
             remotes: routes.remotes,
+            gateways,
             drops: routes.drops,
             slow_consumers,
             last_slow_consumer: last_slow.map(|conn| (conn.cid, (*conn.name).into())),

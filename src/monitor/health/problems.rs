@@ -39,7 +39,7 @@ pub(super) fn of(causes: &[Cause], root: Option<&Root>) -> Vec<Problem> {
             problems.push(Problem {
                 texts: Vec::from_iter(root.map(|it| it.text.clone())),
                 remedy: cause.remedy.clone(),
-                section: root.map_or(cause.kind.section, |it| it.section),
+                section: root.map_or(cause.section, |it| it.section),
                 symptoms: Vec::new(),
             });
             problems.len() - 1

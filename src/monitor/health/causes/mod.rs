@@ -46,6 +46,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     store::MESSAGES_LOST,
     peers::MEMBER_MISSING,
     peers::ROUTE_DOWN,
+    peers::GATEWAY_DOWN,
     peers::REMOTE_DOWN,
     peers::HUB_SILENT,
     peers::MESSAGES_DROPPED,

@@ -1,7 +1,8 @@
-//! Causes in the connections to other servers: routes and leaf connections.
+//! Causes in the connections to other servers: routes, gateways and leaf connections.
 
 use std::collections::{BTreeMap, HashSet};
 
+use gnatsd_core::port::PortKind;
 use gnatsd_core::route::{DownRoute, MemberState, Membership};
 use gnatsd_host::text::host_port;
 
@@ -39,6 +40,19 @@ pub(super) const ROUTE_DOWN: Kind = Kind {
             found.add(&url, format!("The route to {url} is down{end}"));
         }
     },
+    ..Kind::NEW
+};
+
+pub(super) const GATEWAY_DOWN: Kind = Kind {
+    name: "gateway_down",
+    gravity: Gravity::Critical,
+    title: "another cluster is not reached",
+    remedy: "This cluster keeps working. Check the other one, the network and the login. If it is \
+             gone for good, take it out of gateways, and reload the configuration.",
+    section: "gateways",
+    log_after: A_WHILE,
+    alert: Some(("GnatsdGatewayDown", "1m")),
+    find: down_gateways,
     ..Kind::NEW
 };
 
@@ -107,6 +121,31 @@ fn missing_members(facts: &Facts<'_>, found: &mut Found) {
     }
 }
 
+fn down_gateways(facts: &Facts<'_>, found: &mut Found) {
+    let state = &facts.shards.gateways;
+    for cluster in state.clusters.iter().filter(|it| !it.is_up()) {
+        let (name, end) = (
+            cut(&cluster.name),
+            sentence_end(cluster.last_error.as_deref()),
+        );
+        let text = if cluster.is_silent {
+            format!("The cluster {name} is connected, but silent.")
+        } else if state
+            .connections
+            .iter()
+            .any(|it| it.cluster == cluster.name)
+        {
+            format!("The cluster {name} reaches this server, but the gateway to it is down{end}")
+        } else if cluster.is_listed() {
+            format!("The gateway to the cluster {name} is down{end}")
+        } else {
+            // A discovered cluster may have been shut down for good.
+            continue;
+        };
+        found.add(&cluster.name, text);
+    }
+}
+
 fn silent_hubs(facts: &Facts<'_>, found: &mut Found) {
     for remote in facts.shards.remotes.iter().filter(|it| it.is_silent) {
         let (account, urls) = (cut(&remote.account), remote.urls.join(","));
@@ -124,11 +163,17 @@ fn dropped_messages(facts: &Facts<'_>, found: &mut Found) {
         .drops
         .iter()
         .filter(|it| facts.now.since(it.at) <= EVENT_TIME);
-    for (name, reason) in BTreeMap::from_iter(recent.map(|it| (&it.name, it.reason.text()))) {
+    for (name, drops) in BTreeMap::from_iter(recent.map(|it| (&it.name, it))) {
+        let (line, section) = match drops.kind {
+            PortKind::Gateway => ("gateway", GATEWAY_DOWN.section),
+            _ => ("connection", MESSAGES_DROPPED.section),
+        };
         let text = format!(
-            "The connection to \"{}\" has dropped messages in the last minute, because {reason}.",
-            cut(name)
+            "The {line} to \"{}\" has dropped messages in the last minute, because {}.",
+            cut(name),
+            drops.reason.text()
         );
+        found.section = section;
         found.add(name, text);
     }
 }
