@@ -14,7 +14,7 @@ pub enum SystemEvent {
     Seats(AccountId),
     /// A client has logged in to the system account.
     SystemLogin,
-    /// A server has joined or left the cluster.
+    /// A server has joined or left the cluster, or another cluster was reached or lost.
     Members,
     /// A leaf or gateway connection has started, and its peer has had time to announce its
     /// interest.

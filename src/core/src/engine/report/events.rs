@@ -20,15 +20,15 @@ use crate::interest::{AccountId, ConnKey};
 #[derive(Debug, Default)]
 pub(crate) struct Events {
     queue: Vec<SystemEvent>,
-    /// Number of other servers when the events were last taken.
+    /// Number of other members and clusters when the events were last taken.
     members: usize,
     /// Buffer for the subject of an event.
     subject: Vec<u8>,
 }
 
 impl Events {
-    /// Returns whether there may be events. `members` is the number of other servers, on the shard
-    /// with the routes.
+    /// Returns whether there may be events. `members` is the number of other members and clusters,
+    /// on the shard with the routes.
     #[inline]
     pub(super) fn has_news(&self, connections: &Connections, members: Option<usize>) -> bool {
         !self.queue.is_empty()

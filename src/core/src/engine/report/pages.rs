@@ -240,10 +240,16 @@ impl Engine {
         self.parts.connections.record_logins();
     }
 
+    /// Returns the number of other members and of connected clusters, on the shard with the routes.
+    #[inline]
+    fn peer_count(&self) -> Option<usize> {
+        Some(self.routes.as_ref()?.member_count() + self.parts.cx.stats.gateways as usize)
+    }
+
     /// Returns whether [`poll_events`](Self::poll_events) may have something. Ask after each turn.
     #[inline]
     pub fn has_events(&self) -> bool {
-        let members = self.routes.as_ref().map(|routes| routes.member_count());
+        let members = self.peer_count();
         self.events.has_news(&self.parts.connections, members)
             || self.routes.as_ref().is_some_and(|it| {
                 it.has_wanted_accounts()
@@ -254,7 +260,7 @@ impl Engine {
 
     /// Removes and returns the events since the last call.
     pub fn poll_events(&mut self) -> Vec<SystemEvent> {
-        let members = self.routes.as_ref().map(|routes| routes.member_count());
+        let members = self.peer_count();
         let mut events = self.events.take(&mut self.parts, members);
         let wanted = self
             .routes
