@@ -65,7 +65,7 @@ impl Server {
         Arc::make_mut(&mut config.engine).accounts = new.table;
         self.config = Arc::new(config);
         self.monitor.follow(&self.config.engine);
-        if self.options.cluster.is_some() {
+        if self.options.cluster_name().is_some() {
             self.system.update_accounts(changed);
         }
         // Sending fails only if the resolver has ended, and then the process ends, too.

@@ -3,7 +3,8 @@
 //! The server accepts no more clients and tells the present ones by an INFO with `ldm`. After a
 //! grace period it closes them one by one, so that they do not all connect to the other servers at
 //! the same moment. A client that is closed first receives its pending messages. A member of a
-//! cluster then keeps its routes for [`ROUTE_DRAIN_TIME`]. Accepted leaf nodes count as clients.
+//! cluster then keeps its routes and gateways for [`ROUTE_DRAIN_TIME`]. Accepted leaf nodes count
+//! as clients.
 
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
@@ -90,7 +91,7 @@ impl Server {
             false => (Duration::ZERO, None),
             true => (
                 self.options.lame_duck_grace_period,
-                self.options.cluster.as_ref().map(|_| ROUTE_DRAIN_TIME),
+                self.options.cluster_name().map(|_| ROUTE_DRAIN_TIME),
             ),
         };
         let start = Instant::now() + grace;

@@ -141,9 +141,11 @@ impl System {
                 .link
                 .subscribe(&endpoints::subjects_of_servers(&config.info.server_id));
             self.hears_servers = true;
-        } else if self.events.is_none() && config.has_leaves() && config.options.jetstream.is_some()
+        } else if self.events.is_none()
+            && (config.has_leaves() || config.has_gateways())
+            && config.options.jetstream.is_some()
         {
-            self.events = Some(watch_leaves(pages)?);
+            self.events = Some(watch_remotes(pages)?);
         } else {
             return Ok(());
         }
@@ -192,8 +194,8 @@ impl System {
     }
 }
 
-/// Tells the streams about new leaf connections on a server without a [`Worker`].
-fn watch_leaves(pages: &Arc<Pages>) -> io::Result<EventSender> {
+/// Tells the streams about new leaf connections and gateways on a server without a [`Worker`].
+fn watch_remotes(pages: &Arc<Pages>) -> io::Result<EventSender> {
     let (to_queue, events) = event_queue();
     let pages = Arc::clone(pages);
     let watch = move || {

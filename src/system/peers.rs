@@ -1,11 +1,13 @@
 //! The other servers whose events arrive, and their connections in each account.
 //!
-//! Only members of the cluster use seats. A server behind a leaf connection has its own accounts.
+//! The members of this cluster and of the connected ones *share* its accounts, and use their seats.
+//! A server behind a leaf connection has its own accounts.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use gnatsd_core::accounts::{Account, Accounts};
+use gnatsd_core::gateway::NAME_BYTES_MAX;
 use gnatsd_core::interest::AccountId;
 use gnatsd_core::proto::info::ServerInfo;
 use serde::Deserialize;
@@ -14,8 +16,8 @@ use super::endpoints::PeerEvent;
 
 /// Time without an event after which a server is forgotten. Source: nats-server 2.15.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
-/// Like [`SILENCE_MAX`] for a server behind a leaf connection, whose loss no route shows.
-/// nats-server 2.9 sends a heartbeat every 30 s.
+/// Like [`SILENCE_MAX`] for a server behind a leaf connection or a gateway, whose loss no route
+/// shows. nats-server 2.9 sends a heartbeat every 30 s.
 const DISTANT_SILENCE_MAX: Duration = Duration::from_secs(40);
 /// Number of servers from which only members are added.
 const DISTANT_SERVERS_MAX: usize = 16_384;
@@ -66,6 +68,8 @@ pub(super) fn leaving_server(payload: &[u8]) -> Option<String> {
 #[derive(Debug)]
 struct Peer {
     seen: Instant,
+    /// Name of its cluster, or an empty text.
+    cluster: String,
     /// Whether it has named this cluster as its own, or has had a route.
     is_member: bool,
     /// Whether it is in lame duck mode. Its clients then need seats on the other servers.
@@ -73,27 +77,53 @@ struct Peer {
     connections: HashMap<AccountId, TakenSeats>,
 }
 
-/// The other servers by their ids.
+/// The other servers.
 #[derive(Debug, Default)]
-pub(super) struct Peers(HashMap<String, Peer>);
+pub(super) struct Peers {
+    /// State of each server, by its id.
+    servers: HashMap<String, Peer>,
+    /// Names of the clusters with a working gateway.
+    clusters: BTreeSet<String>,
+}
 
 impl Peers {
     /// Returns the number of servers that answer requests, including this one.
     pub(super) fn active_servers(&self) -> usize {
-        self.0.len() + 1
+        self.servers.len() + 1
     }
 
-    pub(super) fn has_members(&self) -> bool {
-        self.0.values().any(|peer| peer.is_member)
+    /// Returns whether any other server shares the accounts.
+    pub(super) fn has_sharers(&self) -> bool {
+        self.servers.values().any(|peer| self.is_sharer(peer))
     }
 
-    pub(super) fn is_member(&self, id: &str) -> bool {
-        self.0.get(id).is_some_and(|peer| peer.is_member)
+    /// Returns whether the server `id` is known, and shares the accounts.
+    pub(super) fn shares_accounts(&self, id: &str) -> bool {
+        self.servers
+            .get(id)
+            .is_some_and(|peer| self.is_sharer(peer))
+    }
+
+    fn is_sharer(&self, peer: &Peer) -> bool {
+        peer.is_member || self.clusters.contains(&peer.cluster)
+    }
+
+    /// Replaces the connected clusters, and forgets the servers of the lost ones. Returns whether
+    /// a cluster is new.
+    pub(super) fn set_clusters(&mut self, clusters: BTreeSet<String>, accounts: &Accounts) -> bool {
+        if clusters == self.clusters {
+            return false;
+        }
+        let old = std::mem::replace(&mut self.clusters, clusters);
+        let lost = &old - &self.clusters;
+        self.servers.retain(|_, peer| !lost.contains(&peer.cluster));
+        self.count_all(accounts);
+        !self.clusters.is_subset(&old)
     }
 
     /// Records that the server `id` has a route.
     pub(super) fn mark_member(&mut self, id: &str, accounts: &Accounts) {
-        if let Some(peer) = self.0.get_mut(id).filter(|peer| !peer.is_member) {
+        if let Some(peer) = self.servers.get_mut(id).filter(|peer| !peer.is_member) {
             peer.is_member = true;
             self.count_all(accounts);
         }
@@ -114,18 +144,22 @@ impl Peers {
             self.forget(accounts, |other, _| other == id);
             return None;
         }
-        let is_new = !self.0.contains_key(id);
+        let is_new = !self.servers.contains_key(id);
         let is_valid = (1..=ID_BYTES_MAX).contains(&id.len()) && *id != own.server_id;
         let is_member = !cluster.is_empty() && *cluster == own.cluster;
         let servers_max = match is_member {
             true => SERVERS_MAX,
             false => DISTANT_SERVERS_MAX,
         };
-        if !is_valid || is_new && self.0.len() >= servers_max {
+        if !is_valid || is_new && self.servers.len() >= servers_max {
             return None;
         }
-        let peer = self.0.entry(id.clone()).or_insert_with(|| Peer {
+        let peer = self.servers.entry(id.clone()).or_insert_with(|| Peer {
             seen: now,
+            cluster: Some(cluster)
+                .filter(|it| it.len() <= NAME_BYTES_MAX)
+                .cloned()
+                .unwrap_or_default(),
             is_member,
             is_leaving: false,
             connections: HashMap::new(),
@@ -147,8 +181,8 @@ impl Peers {
                 true => peer.connections.remove(&account.id()),
                 false => peer.connections.insert(account.id(), taken),
             };
-            if peer.is_member {
-                count(&self.members(), account);
+            if self.shares_accounts(id) {
+                count(&self.sharers(), account);
             }
         }
         is_new.then(|| id.clone())
@@ -167,26 +201,29 @@ impl Peers {
     }
 
     fn forget(&mut self, accounts: &Accounts, is_gone: impl Fn(&str, &Peer) -> bool) {
-        let before = self.0.len();
-        self.0.retain(|id, peer| !is_gone(id, peer));
-        if self.0.len() < before {
+        let before = self.servers.len();
+        self.servers.retain(|id, peer| !is_gone(id, peer));
+        if self.servers.len() < before {
             self.count_all(accounts);
         }
     }
 
-    /// Tells each account how many of its seats the other members use.
+    /// Tells each account how many of its seats the other servers use.
     pub(super) fn count_all(&self, accounts: &Accounts) {
-        let members = self.members();
-        accounts.iter().for_each(|account| count(&members, account));
+        let sharers = self.sharers();
+        accounts.iter().for_each(|account| count(&sharers, account));
     }
 
-    fn members(&self) -> Vec<&Peer> {
-        self.0.values().filter(|peer| peer.is_member).collect()
+    fn sharers(&self) -> Vec<&Peer> {
+        self.servers
+            .values()
+            .filter(|peer| self.is_sharer(peer))
+            .collect()
     }
 }
 
-fn count(members: &[&Peer], account: &Account) {
-    let taken = members
+fn count(sharers: &[&Peer], account: &Account) {
+    let taken = sharers
         .iter()
         .filter_map(|peer| peer.connections.get(&account.id()));
     account
@@ -275,6 +312,28 @@ mod tests {
         assert_eq!(cluster.state(), (2, 4));
         let account = cluster.accounts.get(AccountId::DEFAULT).unwrap();
         assert_eq!(account.leaf_seats().elsewhere(), 1);
+    }
+
+    #[test]
+    fn server_of_another_cluster_uses_seats_while_its_gateway_works() {
+        let mut cluster = Cluster::new();
+        let event = r#"{"server":{"id":"w","cluster":"W"},"acc":"$G","conns":4}"#;
+        cluster.handle(PeerEvent::Connections, event);
+        assert_eq!(cluster.state(), (4, 5));
+        for is_new in [true, false] {
+            let connected = BTreeSet::from(["W".to_owned()]);
+            assert_eq!(
+                cluster.peers.set_clusters(connected, &cluster.accounts),
+                is_new
+            );
+            assert_eq!(cluster.state(), (4, 9));
+        }
+        assert!(
+            !cluster
+                .peers
+                .set_clusters(BTreeSet::new(), &cluster.accounts)
+        );
+        assert_eq!(cluster.state(), (3, 5));
     }
 
     #[test]

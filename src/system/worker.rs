@@ -100,7 +100,7 @@ impl Shared {
     }
 }
 
-/// Lets mirrors and sources look for their origins behind a new leaf connection.
+/// Lets mirrors and sources look for their origins behind a new leaf connection or gateway.
 pub(super) fn retry_origins(pages: &Pages) {
     if let Some(streams) = pages.health().streams() {
         streams.retry_external_origins();
@@ -175,16 +175,8 @@ impl Worker {
     fn handle(&mut self, command: Command) -> bool {
         match command {
             Command::Answer => {}
-            Command::Greet(id) if !self.is_member(&id) => {}
-            Command::Greet(_) => {
-                self.shared
-                    .resolver
-                    .get()
-                    .into_iter()
-                    .for_each(Resolver::note_new_member);
-                self.publish_statistics();
-                self.request_counts(self.shared.pages.config().accounts.iter());
-            }
+            Command::Greet(id) if !self.shares_accounts(&id) => {}
+            Command::Greet(_) => self.greet(),
             Command::Reconfigure => {
                 let accounts = &self.shared.pages.config().accounts;
                 self.shared.peers().count_all(accounts);
@@ -207,6 +199,15 @@ impl Worker {
             }
         }
         true
+    }
+
+    /// Exchanges JWTs, statistics and numbers of connections with servers that have just joined.
+    fn greet(&mut self) {
+        if let Some(resolver) = self.shared.resolver.get() {
+            resolver.note_new_member();
+        }
+        self.publish_statistics();
+        self.request_counts(self.shared.pages.config().accounts.iter());
     }
 
     /// Publishes the events of the shards. An account gets one count for all of them, which
@@ -241,6 +242,7 @@ impl Worker {
                 }
                 SystemEvent::Members => {
                     self.forget_lost_peers();
+                    self.follow_clusters();
                     self.heartbeat = None;
                 }
             }
@@ -264,6 +266,7 @@ impl Worker {
             None => Some(HEARTBEAT_PAUSE_MIN),
             Some((_, pause)) => {
                 self.forget_lost_peers();
+                self.follow_clusters();
                 self.publish_statistics();
                 self.repeat_counts(now);
                 Some((pause * 2).min(HEARTBEAT_PAUSE_MAX))
@@ -333,7 +336,7 @@ impl Worker {
 
     /// Asks the other servers for their connections in each account with a limit.
     fn request_counts<'a>(&mut self, accounts: impl Iterator<Item = &'a Arc<Account>>) {
-        if !self.shared.peers().has_members() {
+        if !self.shared.peers().has_sharers() {
             return;
         }
         let config = self.shared.pages.config();
@@ -347,10 +350,11 @@ impl Worker {
         }
     }
 
-    /// Returns whether the server `id` is in the cluster, and not behind a leaf connection.
-    fn is_member(&self, id: &str) -> bool {
+    /// Returns whether the server `id` is in this cluster or in a connected one, and not behind a
+    /// leaf connection.
+    fn shares_accounts(&self, id: &str) -> bool {
         let pages = &self.shared.pages;
-        if self.shared.peers().is_member(id) {
+        if self.shared.peers().shares_accounts(id) {
             return true;
         }
         // Members can have no name for their cluster, or may not have agreed on one yet.
@@ -363,6 +367,18 @@ impl Worker {
                 .mark_member(id, &pages.config().accounts);
         }
         has_route
+    }
+
+    /// Forgets the servers of the clusters that are lost, and greets those of new ones.
+    ///
+    /// Answers need the connections in both directions. If the inbound one comes later, the first
+    /// event on it causes another greeting.
+    fn follow_clusters(&mut self) {
+        let (shared, config) = (&self.shared, self.shared.pages.config());
+        let clusters = shared.pages.connected_clusters();
+        if clusters.is_some_and(|it| shared.peers().set_clusters(it, &config.accounts)) {
+            self.greet();
+        }
     }
 
     /// Forgets the servers that have lost their routes, so that their clients find free seats here.

@@ -35,8 +35,8 @@ use crate::system::link::{HandOver, Link, LinkReader, Output, REOPEN_PAUSE};
 const STEP_TIME: Duration = Duration::from_millis(20);
 /// Longest wait for the subscriptions of the streams of one account.
 const SUBSCRIPTION_TIME: Duration = Duration::from_secs(1);
-/// Stands for the number of servers behind leaf connections. A lookup there ends with a JWT, or at
-/// its deadline.
+/// Stands for the number of servers behind leaf connections and gateways. A lookup there ends with
+/// a JWT, or at its deadline.
 const UNKNOWN_SERVERS: usize = 65_536;
 
 /// A table that the main thread must send to the shards.
@@ -119,7 +119,9 @@ fn settings(pages: &Pages, table: &Accounts) -> Settings {
             .chain(remotes)
             .chain(users.filter_map(|it| it.account.clone()))
             .collect(),
-        has_peers: config.route_port().is_some() || config.options.has_system_remote(),
+        has_peers: config.route_port().is_some()
+            || config.has_gateways()
+            || config.options.has_system_remote(),
     }
 }
 
@@ -133,7 +135,8 @@ fn answering_servers(pages: &Pages) -> usize {
         members > 0 && leaves.here() + leaves.elsewhere() > 0
             || config.options.has_system_remote() && pages.reaches_hub(system.name())
     });
-    match crosses_leaf_connection {
+    let crosses_gateway = pages.connected_clusters().is_some_and(|it| !it.is_empty());
+    match crosses_leaf_connection || crosses_gateway {
         true => UNKNOWN_SERVERS,
         false => members,
     }
