@@ -5,6 +5,7 @@ mod callout;
 mod cluster;
 mod config;
 mod connections;
+mod gateways;
 mod jetstream;
 mod leaves;
 mod logging;

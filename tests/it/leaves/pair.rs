@@ -8,10 +8,10 @@ use gnatsd_support::{Builder, Driver, RawClient, Server, TIMEOUT, wait_until};
 pub(super) const ACCOUNTS: &str =
     "accounts { A { users: [{user: a, pass: p}] }, B { users: [{user: b, pass: p}] } }";
 /// What a leaf logs if the hub refuses its login.
-pub(super) const VIOLATION: &str = "Authorization Violation";
+pub(crate) const VIOLATION: &str = "Authorization Violation";
 
 /// Returns a configuration with `keys` in a `leafnodes` block on a free port, followed by `rest`.
-pub(super) fn hub_conf(keys: &str, rest: &str) -> String {
+pub(crate) fn hub_conf(keys: &str, rest: &str) -> String {
     format!("leafnodes {{\nlisten: '127.0.0.1:-1'\n{keys}\n}}\n{rest}")
 }
 
@@ -20,26 +20,26 @@ pub(super) fn hub(driver: Driver, keys: &str, rest: &str) -> Builder {
 }
 
 /// Returns the URL of the port for leaf nodes. `start` is its scheme and its login.
-pub(super) fn url(start: &str, hub: &Server) -> String {
+pub(crate) fn url(start: &str, hub: &Server) -> String {
     let port = hub.wait_address("Listening for leafnode connections on ", TIMEOUT);
     format!("{start}127.0.0.1:{}", port.expect("a port"))
 }
 
 /// Returns a server with one remote, which has further `keys`.
-pub(super) fn leaf(driver: Driver, url: &str, keys: &str) -> Builder {
+pub(crate) fn leaf(driver: Driver, url: &str, keys: &str) -> Builder {
     let conf = format!("leafnodes {{ reconnect: '100ms', remotes: [{{url: '{url}', {keys} }}] }}");
     Server::with(driver).cores(1).conf(&conf)
 }
 
 /// Logs in with the password `p`.
-pub(super) fn client(server: &Server, user: &str) -> RawClient {
+pub(crate) fn client(server: &Server, user: &str) -> RawClient {
     server.login(&format!(
         r#"{{"verbose":false,"user":"{user}","pass":"p"}}"#
     ))
 }
 
 /// Waits until a message of `from` reaches `to`, and with it all earlier interest of `to`.
-pub(super) fn expect_path(from: &mut RawClient, to: &mut RawClient) {
+pub(crate) fn expect_path(from: &mut RawClient, to: &mut RawClient) {
     let subject = format!("probe.{}", to.local_port());
     to.send(format!("SUB {subject} 99\r\nUNSUB 99 1\r\n"));
     wait_until(TIMEOUT, "a message crosses", || {

@@ -9,14 +9,14 @@ use gnatsd_support::{Authority, Builder, Driver, Identity, TIMEOUT, both_drivers
 use super::pair::{ACCOUNTS, VIOLATION, expect_joined, expect_refused, hub, leaf, url};
 
 /// Returns a `tls` block with the files of [`with_files`], and further `keys`.
-pub(super) fn tls(keys: &str) -> String {
+pub(crate) fn tls(keys: &str) -> String {
     format!(
         "tls {{ cert_file: '@DIR@/own-cert.pem', key_file: '@DIR@/own-key.pem'\n\
              ca_file: '@DIR@/ca.pem', {keys} }}"
     )
 }
 
-pub(super) fn with_files(builder: Builder, own: &Identity, trusted: &Authority) -> Builder {
+pub(crate) fn with_files(builder: Builder, own: &Identity, trusted: &Authority) -> Builder {
     own.files(builder, "own").file("ca.pem", trusted.pem())
 }
 

@@ -10,18 +10,20 @@ use tempfile::TempDir;
 use super::pair::{client, expect_path, hub, leaf, url};
 use crate::jetstream::request;
 
-const ACCOUNTS: &str = "accounts {
+/// Accounts in which `A` imports the service `svc` of `B` as `ask`.
+pub(crate) const ACCOUNTS: &str = "accounts {
     A { users: [{user: a, pass: p}], imports: [{service: {account: B, subject: svc}, to: ask}] }
     B { users: [{user: b, pass: p}], exports: [{service: svc, allow_trace: true}] }
 }\n";
 
-fn traced(subject: &str, is_only: bool) -> String {
+/// Returns a publication whose reports go to the subject `t`.
+pub(crate) fn traced(subject: &str, is_only: bool) -> String {
     let headers = format!("NATS/1.0\r\nNats-Trace-Dest: t\r\nNats-Trace-Only: {is_only}\r\n\r\n");
     format!("HPUB {subject} {0} {0}\r\n{headers}\r\n", headers.len())
 }
 
 /// Returns the types of the events in a report, and its place.
-fn outline(payload: &[u8]) -> (String, String) {
+pub(crate) fn outline(payload: &[u8]) -> (String, String) {
     let report: Value = serde_json::from_slice(payload).unwrap();
     let types = report["events"]
         .as_array()

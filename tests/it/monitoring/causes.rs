@@ -16,6 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 use gnatsd_support::cluster::{cluster_conf, member};
+use gnatsd_support::gateways::Region;
 use gnatsd_support::{
     Builder, Driver, Frozen, RawClient, Server, TIMEOUT, reserve_port, wait_until,
 };
@@ -26,7 +27,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::leaves::{hub_conf, leaf_conf, wait_leaves};
-use super::metrics;
+use super::{metrics, wait_state};
 use crate::callout;
 use crate::jetstream::{fill, login, request};
 use crate::operator::{self, A, push, try_push};
@@ -49,7 +50,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 52] = [
+const CASES: [(&str, Case); 53] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -89,6 +90,7 @@ const CASES: [(&str, Case); 52] = [
     ("messages_lost", messages_lost),
     ("member_missing", member_missing),
     ("route_down", route_down),
+    ("gateway_down", gateway_down),
     ("remote_down", remote_down),
     ("hub_silent", hub_silent),
     ("messages_dropped", messages_dropped),
@@ -391,6 +393,21 @@ fn route_down(cause: &str) {
     watched.expect(cause, Effect::None);
     reload(&watched.server, &cluster_conf(&[], ""));
     watched.expect_end(cause);
+}
+
+fn gateway_down(cause: &str) {
+    let [east, west] = ["EAST", "WEST"].map(Region::new);
+    let pings = "ping_interval: '1s', ping_max: 999";
+    let watched = Watched::start(with_conf(&east.conf(&[west], pings)));
+    watched.expect(cause, Effect::None);
+    let other = with_conf(&west.conf(&[], "")).start();
+    watched.expect_end(cause);
+    other.signal(Signal::STOP);
+    wait_state(&watched.server, "silence", |page| {
+        page["causes"][0]["text"] == "The cluster WEST is connected, but silent."
+    });
+    other.signal(Signal::CONT);
+    wait_state(&watched.server, "an answer", |page| page["state"] == "ok");
 }
 
 fn remote_down(cause: &str) {

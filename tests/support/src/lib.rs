@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | `server`, `builder` | start and stop the real binary on free ports, read its log |
 //! | `cluster` | members of a cluster, and waits for their routes and interest |
+//! | `gateways` | clusters with gateways, and waits for their connections |
 //! | `members` | clusters that store streams, and the leaders of those |
 //! | `frozen` | stops single threads of a server |
 //! | `driver` | the drivers, and whether this machine allows them |
@@ -52,6 +53,7 @@ pub mod crc32c;
 pub mod delays;
 pub mod driver;
 pub mod frozen;
+pub mod gateways;
 pub mod heavy;
 pub mod http;
 pub mod load;
