@@ -48,7 +48,7 @@ Shapes (N stands right behind the name, or in an option as --subs; it may be lef
   pairsN       N publishers, each with a subject and a subscriber of its own
   queueN       one publisher, one queue group of N members
   telemetry, million, users, headers, workers, topics, blobs
-               traffic as applications send it; with -tls, or with -route or -leaf in perf compare
+               traffic as applications send it; with -tls, or in perf compare with -route, -leaf or -gateway
   reqrep       one request in flight at a time
   reqrepN      N requesters, each with a responder and one request in flight
   pacedRxN     R messages per second over N publishers, each with its own subscriber

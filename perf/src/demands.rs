@@ -1,9 +1,9 @@
 //! Client requirements of a server (TLS, login and permissions), and the configuration that sets
 //! them.
 //!
-//! All servers get the same configuration. Except for WebSocket, MQTT, accounts, streams and leaf
-//! nodes, it only uses options that the first NATS releases already had. It is written to a
-//! temporary folder with a self-signed ECDSA P-256 certificate, see [`ConfigFiles`].
+//! All servers get the same configuration. Except for WebSocket, MQTT, accounts, streams, leaf
+//! nodes and gateways, it only uses options that the first NATS releases already had. It is written
+//! to a temporary folder with a self-signed ECDSA P-256 certificate, see [`ConfigFiles`].
 
 use std::fmt::Write as _;
 use std::fs;
@@ -76,23 +76,34 @@ impl SyncInterval {
     }
 }
 
-/// End of a leaf connection, with the port on which the hub accepts it.
+/// End of a connection to a server outside of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeafEnd {
+pub(crate) enum RemoteEnd {
+    /// A hub that accepts leaves on this port.
     Hub(u16),
+    /// A leaf that dials this port.
     Leaf(u16),
+    /// One of two clusters, with their ports for gateways.
+    Gateway { own: u16, other: u16 },
 }
 
-impl LeafEnd {
-    /// Returns the block `leafnodes`. It spares nats-server the cost of S2, which gnatsd lacks.
+impl RemoteEnd {
+    /// Returns the block `leafnodes` or `gateway`. It spares the servers the cost of S2.
     fn configuration(self) -> String {
-        let options = match self {
-            LeafEnd::Hub(port) => format!("listen: '127.0.0.1:{port}', compression: off"),
-            LeafEnd::Leaf(port) => {
-                format!("remotes: [{{ url: 'nats://127.0.0.1:{port}', compression: off }}]")
+        match self {
+            RemoteEnd::Hub(port) => {
+                format!("leafnodes {{ listen: '127.0.0.1:{port}', compression: off }}\n")
             }
-        };
-        format!("leafnodes {{ {options} }}\n")
+            RemoteEnd::Leaf(port) => {
+                let remote = format!("{{ url: 'nats://127.0.0.1:{port}', compression: off }}");
+                format!("leafnodes {{ remotes: [{remote}] }}\n")
+            }
+            RemoteEnd::Gateway { own, other } => {
+                let entry = format!("{{ name: C{other}, url: 'nats://127.0.0.1:{other}' }}");
+                let listen = format!("listen: '127.0.0.1:{own}'");
+                format!("gateway {{ name: C{own}, {listen}, gateways: [{entry}] }}\n")
+            }
+        }
     }
 }
 
@@ -117,8 +128,8 @@ pub(crate) struct Demands {
     pub(crate) has_key: bool,
     /// Number of the server in its cluster, which selects its store.
     pub(crate) member: usize,
-    /// End of the leaf connection that the server has, if any.
-    pub(crate) leaf_end: Option<LeafEnd>,
+    /// End of the leaf or gateway connection that the server has, if any.
+    pub(crate) remote_end: Option<RemoteEnd>,
 }
 
 /// Returns the login for the account from which that of `importer` imports.
@@ -162,7 +173,7 @@ impl Demands {
             streams: self.streams.or(others.streams),
             has_key: self.has_key || others.has_key,
             member: self.member,
-            leaf_end: self.leaf_end.or(others.leaf_end),
+            remote_end: self.remote_end.or(others.remote_end),
             user: match self.user {
                 User::Anonymous => others.user,
                 user => user,
@@ -185,7 +196,7 @@ impl Demands {
         if self.forbids_moves {
             text.push_str("move_connections: false\n");
         }
-        text.extend(self.leaf_end.map(LeafEnd::configuration));
+        text.extend(self.remote_end.map(RemoteEnd::configuration));
         if let Some(sync) = self.streams {
             let _ = writeln!(
                 text,
@@ -401,7 +412,7 @@ mod tests {
         let folder = files.folder.path().to_owned();
         let demands = Demands {
             member: 0,
-            leaf_end: None,
+            remote_end: None,
             streams: None,
             has_key: false,
             requires_tls: true,

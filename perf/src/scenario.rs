@@ -353,6 +353,7 @@ mod tests {
             "telemetry:120",
             "workers-route:170",
             "telemetry-leaf:120",
+            "telemetry-gateway:120",
             "blobs-tls:65536",
             "js-sync64-always:120",
             "js-recover-2m:64",

@@ -96,6 +96,7 @@ const SETS: [Set; 7] = [
             "telemetry-route:120",
             "workers-route:170",
             "telemetry-leaf:120",
+            "telemetry-gateway:120",
         ],
         peers: &["uring", "gnatsd-1x", "newest", "floor"],
         references: &["newest", "gnatsd-1x"],

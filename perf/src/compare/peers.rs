@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::Result;
 use crate::compare::program;
 use crate::cpu;
-use crate::demands::{ConfigFiles, Demands, LeafEnd};
+use crate::demands::{ConfigFiles, Demands, RemoteEnd};
 use crate::scenario::{Scenario, Way};
 use crate::wire::target::Target;
 
@@ -63,7 +63,8 @@ impl Peer {
             self.shapes.iter().partition(|begin| begin.starts_with('!'));
         let is_listed = (listed.is_empty() || listed.iter().any(|begin| names(begin)))
             && !excluded.iter().any(|begin| names(&begin[1..]));
-        let needs_file = scenario.shape.demands().any() || scenario.shape.way() == Way::Leaf;
+        let needs_file = scenario.shape.demands().any()
+            || matches!(scenario.shape.way(), Way::Leaf | Way::Gateway);
         is_listed && (self.takes_configuration() || !needs_file)
     }
 
@@ -108,11 +109,22 @@ impl Peer {
     /// Returns an error if there is no free port.
     pub(crate) fn as_hub_and_leaf(&self) -> Result<[Peer; 2]> {
         let port = free_port()?;
-        Ok([LeafEnd::Hub(port), LeafEnd::Leaf(port)].map(|end| {
-            let mut server = self.clone();
-            server.demands.leaf_end = Some(end);
-            server
-        }))
+        Ok([RemoteEnd::Hub(port), RemoteEnd::Leaf(port)].map(|end| self.at(end)))
+    }
+
+    /// Returns two such servers, each a cluster with a gateway to the other one.
+    ///
+    /// # Errors
+    /// Returns an error if there is no free port.
+    pub(crate) fn as_two_clusters(&self) -> Result<[Peer; 2]> {
+        let (a, b) = (free_port()?, free_port()?);
+        Ok([(a, b), (b, a)].map(|(own, other)| self.at(RemoteEnd::Gateway { own, other })))
+    }
+
+    fn at(&self, end: RemoteEnd) -> Peer {
+        let mut server = self.clone();
+        server.demands.remote_end = Some(end);
+        server
     }
 
     /// Returns whether the server command can load a configuration file.

@@ -75,6 +75,11 @@ impl TestedServer {
                 let hub = start(&hub)?;
                 (start(&leaf)?, Some(hub))
             }
+            Way::Gateway => {
+                let [near, far] = self.peer.as_two_clusters()?;
+                let far = start(&far)?;
+                (start(&near)?, Some(far))
+            }
         };
         let load = Load {
             server: server.target.clone(),

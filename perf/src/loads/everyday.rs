@@ -91,9 +91,9 @@ fn subjects(traffic: Traffic, publisher: usize, random: &mut Random) -> String {
 
 /// Runs an everyday load.
 pub(super) fn run(scenario: &Scenario, everyday: Everyday, load: &Load) -> Result<Outcome> {
-    let far = match (everyday.way, load.other_servers.first()) {
-        (Way::Route | Way::Leaf, Some((target, _))) => target,
-        (Way::Route | Way::Leaf, None) => {
+    let far = match (everyday.way.has_second_server(), load.other_servers.first()) {
+        (true, Some((target, _))) => target,
+        (true, None) => {
             return Err(format!("{everyday} needs perf compare").into());
         }
         _ => &load.server,
@@ -101,7 +101,7 @@ pub(super) fn run(scenario: &Scenario, everyday: Everyday, load: &Load) -> Resul
     let clients = Clients::of(everyday.traffic);
     let subscribers = (0..clients.subscribers).map(|index| subscribe(&clients, index, far));
     let subscribers = subscribers.collect::<Result<_>>()?;
-    if matches!(everyday.way, Way::Route | Way::Leaf) {
+    if everyday.way.has_second_server() {
         wait_for_interest(&load.server, far)?;
     }
     let (mut random, mut publishers) = (Random::seeded(), Vec::new());

@@ -77,7 +77,7 @@ pub(crate) struct Load {
     pub(crate) server: Target,
     /// Process ID of the server, for measuring its CPU time. `None` disables this measurement.
     pub(crate) server_pid: Option<u32>,
-    /// The servers behind a route or leaf connection, with their process IDs.
+    /// The servers behind a route, leaf connection or gateway, with their process IDs.
     pub(crate) other_servers: Vec<(Target, u32)>,
     /// Subject to publish to. Workloads with multiple subjects use it as a prefix.
     pub(crate) subject: String,

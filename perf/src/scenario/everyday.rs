@@ -32,6 +32,15 @@ pub(crate) enum Way {
     Route,
     /// The publishers are clients of a leaf node, and the subscribers are clients of its hub.
     Leaf,
+    /// The subscribers are clients of a server in another cluster.
+    Gateway,
+}
+
+impl Way {
+    /// Returns whether the subscribers are clients of another server than the publishers.
+    pub(crate) fn has_second_server(self) -> bool {
+        matches!(self, Way::Route | Way::Leaf | Way::Gateway)
+    }
 }
 
 const TRAFFICS: [(&str, Traffic); 7] = [
@@ -44,11 +53,12 @@ const TRAFFICS: [(&str, Traffic); 7] = [
     ("blobs", Traffic::Blobs),
 ];
 
-const WAYS: [(&str, Way); 4] = [
+const WAYS: [(&str, Way); 5] = [
     ("", Way::Direct),
     ("-tls", Way::Tls),
     ("-route", Way::Route),
     ("-leaf", Way::Leaf),
+    ("-gateway", Way::Gateway),
 ];
 
 impl Everyday {

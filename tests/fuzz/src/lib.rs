@@ -11,7 +11,7 @@ pub mod streams;
 pub mod strict_reader;
 
 // `sockets` imports these modules from the root of its crate.
-use gnatsd_core::{auth, client, engine, interest, leaf, route};
+use gnatsd_core::{auth, client, engine, gateway, interest, leaf, route};
 
 /// Splits `bytes` into pieces of varying length, up to about twice the `mean`.
 pub fn cut(mut bytes: &[u8], mean: u8) -> Vec<&[u8]> {

@@ -101,6 +101,17 @@ impl Server {
         conn
     }
 
+    /// Lets the server reach the only listed cluster, which has yet to send its INFO.
+    pub fn open_to_cluster(&mut self) -> Conn {
+        self.shards[1].0.start_routes(Time::ZERO);
+        self.run_until_idle();
+        let (conn, mut opening) = self.add_socket(1, PortKind::Gateway);
+        let (engine, sockets) = &mut self.shards[1];
+        opening.dial = Some(sockets.gateway_dials.pop().expect("a listed cluster").id);
+        engine.open(sockets, conn.1, opening, Time::ZERO);
+        conn
+    }
+
     /// Adds a socket. The id of its connection is its position in `connections` plus one.
     fn add_socket(&mut self, shard: usize, kind: PortKind) -> (Conn, NewConnection) {
         let conn = Conn(shard, self.shards[shard].1.open());

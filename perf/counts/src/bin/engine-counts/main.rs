@@ -21,7 +21,7 @@ mod turns;
 
 use gnatsd_counts::Case;
 // `sockets` imports these modules from the root of its crate.
-use gnatsd_core::{auth, client, engine, interest, leaf, route};
+use gnatsd_core::{auth, client, engine, gateway, interest, leaf, route};
 
 fn main() {
     let cases: Vec<Case> = parse::CASES

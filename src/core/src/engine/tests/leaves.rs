@@ -24,10 +24,10 @@ use crate::route::Address;
 /// Index of the shard for servers. The two shards before it have clients.
 const SERVERS: usize = 2;
 
-struct Server(Shards);
+pub(super) struct Server(pub(super) Shards);
 
 /// Returns a remote in `$G` with a password.
-fn remote() -> Remote {
+pub(super) fn remote() -> Remote {
     let url = ServerUrl {
         address: Address::parse("hub:7422").unwrap(),
         requires_tls: false,
@@ -46,7 +46,7 @@ impl Server {
         Server::with(config(), [])
     }
 
-    fn with<const N: usize>(mut config: EngineConfig, remotes: [Remote; N]) -> Self {
+    pub(super) fn with<const N: usize>(mut config: EngineConfig, remotes: [Remote; N]) -> Self {
         config.auth = AuthRules {
             is_required: true,
             timeout: millis(2000),
@@ -73,7 +73,7 @@ impl Server {
         server
     }
 
-    fn shard(&mut self) -> &mut TestShard {
+    pub(super) fn shard(&mut self) -> &mut TestShard {
         self.0.test_shard(SERVERS)
     }
 
@@ -91,7 +91,7 @@ impl Server {
     }
 
     /// Connects a client that sends `text`.
-    fn client(&mut self, shard: usize, text: &str) -> Conn {
+    pub(super) fn client(&mut self, shard: usize, text: &str) -> Conn {
         let client = self
             .0
             .connect(shard, r#""headers":true,"no_responders":true"#);
@@ -99,7 +99,7 @@ impl Server {
         client
     }
 
-    fn new_connection(&mut self) -> (Conn, NewConnection) {
+    pub(super) fn new_connection(&mut self) -> (Conn, NewConnection) {
         let shard = self.shard();
         shard.cids += 1;
         let opened = NewConnection {
@@ -159,12 +159,12 @@ impl Server {
         hub
     }
 
-    fn send(&mut self, to: Conn, text: &str) {
+    pub(super) fn send(&mut self, to: Conn, text: &str) {
         self.0.send(to, text);
     }
 
     /// Takes the received lines, without empty ones and those that each connection gets.
-    fn lines(&mut self, from: Conn) -> Vec<String> {
+    pub(super) fn lines(&mut self, from: Conn) -> Vec<String> {
         let usual = ["INFO", "CONNECT", "PING", "LS+ $LDS.", "LS+ _R_."];
         let is_news =
             |line: &&str| !line.is_empty() && !usual.iter().any(|it| line.starts_with(it));
@@ -177,15 +177,20 @@ impl Server {
     }
 
     /// Takes the received lines, and returns the first line of each message.
-    fn messages(&mut self, from: Conn) -> Vec<String> {
+    pub(super) fn messages(&mut self, from: Conn) -> Vec<String> {
         let mut lines = self.lines(from);
         lines.retain(|line| line.contains("MSG "));
         lines
     }
 
-    fn ended(&mut self, conn: Conn) -> Option<CloseReason> {
+    pub(super) fn pass_second(&mut self) {
+        (0..=SERVERS).for_each(|it| self.0.test_shard(it).advance(millis(1000)));
+        self.0.run_until_idle();
+    }
+
+    pub(super) fn ended(&mut self, conn: Conn) -> Option<CloseReason> {
         self.0.test_shard(conn.0).ended(conn.1)
     }
 }
 
-const NOTHING: [&str; 0] = [];
+pub(super) const NOTHING: [&str; 0] = [];

@@ -13,6 +13,7 @@ mod ends;
 mod flush;
 mod forwarding;
 mod full_lanes;
+mod gateways;
 mod held;
 mod inbound;
 mod input;

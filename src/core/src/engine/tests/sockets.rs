@@ -17,6 +17,7 @@ use crate::client::{Client, CloseReason};
 use crate::engine::{
     Batch, Edge, EngineConfig, Lane, Lanes, LogLine, MovedConnection, Ready, Received, Sent,
 };
+use crate::gateway::GatewayDial;
 use crate::interest::ConnKey;
 use crate::leaf::HubDial;
 use crate::route::{ClientUrls, Dial};
@@ -147,6 +148,8 @@ pub(super) struct MockSockets {
     pub(super) dials: Vec<Dial>,
     /// Connections to hubs requested by the engine.
     pub(super) hub_dials: Vec<HubDial>,
+    /// Connections to other clusters requested by the engine.
+    pub(super) gateway_dials: Vec<GatewayDial>,
     /// Client URLs most recently reported by the engine.
     pub(super) client_urls: Vec<String>,
     /// Cluster name most recently reported by the engine.
@@ -174,6 +177,7 @@ impl Default for MockSockets {
             room_requests: Vec::new(),
             dials: Vec::new(),
             hub_dials: Vec::new(),
+            gateway_dials: Vec::new(),
             client_urls: Vec::new(),
             cluster_name: String::new(),
             log: Vec::new(),
@@ -447,6 +451,10 @@ impl Edge for MockSockets {
 
     fn dial(&mut self, dial: Dial) {
         self.dials.push(dial);
+    }
+
+    fn dial_gateway(&mut self, dial: GatewayDial) {
+        self.gateway_dials.push(dial);
     }
 
     fn dial_hub(&mut self, dial: HubDial) {

@@ -11,11 +11,6 @@ fn burst(subject: &str) -> String {
 }
 
 impl Server {
-    fn pass_second(&mut self) {
-        (0..=SERVERS).for_each(|it| self.0.test_shard(it).advance(millis(1000)));
-        self.0.run_until_idle();
-    }
-
     /// Returns a server, its hub with `fields`, and a leaf with a full socket for which the hub has
     /// sent 100 messages. Ten of them fill `max_pending`.
     fn relaying(fields: &str) -> (Self, Conn, Conn) {
