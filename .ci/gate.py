@@ -161,6 +161,8 @@ JOBS = [
     # That suite has nats-server 2.9 and 2.15 as leaf and as hub. Here 2.12 takes the place of 2.15.
     suite("leaves-2.12", "scenarios/leafnodes/run.py --jobs 4 --only '^(messages|queues)/.*@(leaf|hub)' -- --cores 1",
           before='export NATS_NEWEST="$NATS_2_12"'),
+    suite("gateways", "scenarios/gateways/run.py --jobs 4 --only '@(both|member)' -- --cores 4",
+          "scenarios/gateways/run.py --jobs 4 --only '@both' -- --driver epoll --cores 1"),
     suite("jwt", *(f"scenarios/jwt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     suite("mqtt", *(f"scenarios/mqtt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     suite("accounts", "scenarios/accounts/run.py --only . --jobs 4 -- --cores 4",

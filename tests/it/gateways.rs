@@ -4,6 +4,7 @@ mod changes;
 mod logins;
 mod messages;
 mod pages;
+pub(crate) mod streams;
 mod stuck;
 mod system;
 

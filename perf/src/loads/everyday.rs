@@ -14,7 +14,7 @@ use super::flow::{self, Delivery, Flow, Publisher};
 use super::sampler::Random;
 use crate::Result;
 use crate::report::Outcome;
-use crate::scenario::{Everyday, Scenario, Traffic, Way};
+use crate::scenario::{Everyday, Scenario, Traffic};
 use crate::wire::lengths::MessageLengths;
 use crate::wire::target::Target;
 use crate::wire::{Connection, SMALL_READ_BYTES};

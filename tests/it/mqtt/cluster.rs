@@ -9,11 +9,12 @@ use std::time::Instant;
 use gnatsd_support::{Driver, Members, RawClient, Server, TIMEOUT};
 
 use super::client::{
-    ACCEPTED, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RETAINED, ack, connect_5, device,
-    next_packet, persistent, ping, publish, publish_with_id, receive, store, subscribe,
-    subscribe_5,
+    ACCEPTED, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RESUMED, RETAINED, ack, connect_5,
+    device, disconnect, next_packet, persistent, ping, publish, publish_with_id, receive, store,
+    subscribe, subscribe_5,
 };
 use super::{wait_consumers, wait_stored};
+use crate::gateways::streams::Storing;
 use crate::jetstream::{login, request};
 
 fn start(members: &Members, ack_wait: &str) -> Vec<Server> {
@@ -147,4 +148,17 @@ fn message_that_no_stream_takes_is_sent_again() {
     office.expect(publish("temp", "21"));
     listen_to("$MQTT.rmsgs.>");
     sensor.expect(ack(PUBACK, 1));
+}
+
+#[test]
+fn session_moves_to_another_cluster_with_its_messages() {
+    let storing = Storing::new();
+    let [east, west] = storing.start("mqtt { listen: '127.0.0.1:-1' }");
+    let mut office = persistent(&east, "office", ACCEPTED);
+    subscribe(&mut office, "temp", 1, 1);
+    disconnect(office);
+    let mut sensor = device(&west, 0, &["sensor"]);
+    store(&mut sensor, QOS_1, "temp", "21");
+    let mut office = persistent(&west, "office", RESUMED);
+    receive(&mut office, QOS_1, "temp 21");
 }

@@ -213,7 +213,8 @@ pub(super) const CLUSTER_SETTINGS: Kind = Kind {
     name: "cluster_settings",
     title: "a setting keeps clients from their streams",
     remedy: "Give all members the same accounts and domain, let the routes pass $JS.>, _R_.>, \
-             the inboxes and the subjects of the streams, and reload.",
+             the inboxes and the subjects of the streams, and reload. Across gateways, all \
+             clusters with JetStream must run gnatsd, and their streams need different names.",
     section: "routes",
     log_after: A_WHILE,
     alert: Some(("GnatsdClusterSettings", "5m")),

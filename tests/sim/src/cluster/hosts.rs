@@ -134,11 +134,16 @@ impl<'a> Hosts<'a> {
     pub fn start(&mut self, host: usize, domain: &str) {
         let accounts = Accounts::compile(self.accounts.clone(), &Accounts::default());
         let mqtt = self.mqtt.clone();
+        let site = self.cluster.plan.site(host);
+        let region = site.is_region.then(|| site.name());
         self.wake().start(host, false, |config, server_id| {
             config.accounts = Arc::new(accounts.expect("valid accounts"));
             config.auth.is_required = true;
             config.auth.timeout = config.limits.ping_interval;
             config.info.jetstream = true;
+            if let Some(name) = region {
+                config.info.cluster = name;
+            }
             config.info.domain = domain.to_owned();
             config.info.server_name = format!("n{host}");
             config.limits = Limits {
