@@ -89,6 +89,35 @@ fn reply_reaches_a_new_inbox_directly_and_through_an_import() {
 }
 
 #[test]
+fn equal_requests_with_a_new_inbox_keep_their_payloads() {
+    let [east, west] = two_clusters(Driver::Epoll, 1, "");
+    let mut requester = east.raw_client();
+    let mut responder = listen(&mut requester, west.raw_client(), "svc");
+    let requests = String::from_iter((10..30).map(|it| format!("PUB svc in 2\r\n{it}\r\n")));
+    requester.send(format!("SUB in 1\r\n{requests}"));
+    for number in 10..30 {
+        assert_eq!(responder.message().payload, number.to_string().as_bytes());
+    }
+}
+
+#[test]
+fn message_to_a_reply_subject_of_both_clusters_arrives_once() {
+    let [east, west] = two_clusters(Driver::Epoll, 1, "");
+    let [mut here, mut there] = [&east, &west].map(Server::raw_client);
+    let mut near = listen(&mut there, east.raw_client(), "near");
+    let mut far = listen(&mut here, west.raw_client(), "far");
+    here.send("SUB room.1.a 1\r\nPUB far room.1.x 0\r\n\r\n");
+    there.send("SUB room.1.b 1\r\nPUB near room.1.x 0\r\n\r\n");
+    for client in [&mut near, &mut far] {
+        client.message();
+        client.subscribe("room.1.x", 7);
+    }
+    there.send("PUB room.1.x 0\r\n\r\n");
+    assert_eq!(count_until_end(&mut there, &mut near), 1);
+    assert_eq!(count_until_end(&mut here, &mut far), 1);
+}
+
+#[test]
 fn leaf_exchanges_requests_with_the_other_cluster() {
     let [east, west] = two_clusters(Driver::Epoll, 2, &hub_conf("", ""));
     let leaf = leaf(Driver::Epoll, &url("nats://", &east), "").start();

@@ -82,7 +82,8 @@ fn cluster_without_jetstream_uses_the_streams_of_the_others() {
     let north = start(Region::new("NORTH"), &storing.regions, "", ACCOUNTS);
     expect_both_ways(&north, &east);
     expect_both_ways(&north, &west);
-    // A creation waits until a new cluster has shown that it stores nothing.
+    // The others answer for a new cluster once it has shown that it stores nothing.
+    wait_creation(&north);
     [&east, &west].into_iter().for_each(wait_creation);
     let mut client = login(&north, "a");
     assert_eq!(create(&mut client, json!({"name": "A"})), "EAST");
@@ -160,4 +161,31 @@ fn separate_clusters_keep_their_streams_with_one_name_and_report_them() {
             it["causes"].to_string().contains(&text)
         });
     }
+}
+
+#[test]
+fn unfinished_region_and_a_listener_to_the_api_stop_no_other_cluster() {
+    let storing = Storing::new();
+    let east = storing.server(0, &[], "").start();
+    wait_creation(&east);
+    let places = Members::new(Driver::Epoll, 1, 3);
+    let member = places.conf(0, "", "").replace("name: C,", "name: WEST,") + ACCOUNTS;
+    let _first = start(storing.regions[1], &storing.regions, "", &member);
+    let north = start(Region::new("NORTH"), &storing.regions[..1], "", ACCOUNTS);
+    let _listener = listen(&mut login(&east, "sys"), login(&north, "sys"), "$JS.API.>");
+    east.wait_gateways(&["NORTH", "WEST"]);
+    let mut client = login(&east, "a");
+    assert_eq!(create(&mut client, json!({"name": "A"})), "EAST");
+    let names = request(&mut client, "$JS.API.STREAM.NAMES", "");
+    assert_eq!(names["streams"], json!(["A"]));
+}
+
+#[test]
+fn stream_is_not_missing_while_a_listed_cluster_has_never_answered() {
+    let storing = Storing::new();
+    let east = storing.server(0, &storing.regions, "").start();
+    east.wait_healthy();
+    let answer = request(&mut login(&east, "a"), "$JS.API.STREAM.INFO.FAR", "");
+    let text = answer["error"]["description"].as_str().unwrap();
+    assert!(text.contains("the cluster WEST is away"), "{answer}");
 }

@@ -5,6 +5,7 @@
 //! opposite. This module does not depend on sockets or a clock.
 
 mod clusters;
+mod new_interest;
 mod wrapped;
 mod wrapping;
 
@@ -14,6 +15,7 @@ use crate::auth::Secret;
 use crate::dial::{Destination, ServerDial, ServerUrl};
 use crate::proto::gateway::GatewayInfo;
 pub(crate) use clusters::Clusters;
+pub(crate) use new_interest::NewInterest;
 pub(crate) use wrapped::{WRAPPING_TIME, WrappedReplies};
 pub(crate) use wrapping::{NameHash, Wrapped, name_hash, wrapping_of};
 

@@ -248,6 +248,13 @@ impl MatchSet {
         self.plain.is_empty() && self.groups.is_empty() && self.shards.is_empty()
     }
 
+    /// Returns whether all receivers are non-queue subscriptions of the local connection `conn`.
+    pub fn is_only_for(&self, conn: ConnKey, meter: &mut Meter) -> bool {
+        self.groups.is_empty()
+            && self.shards.is_empty()
+            && self.plain.walk(meter).iter().all(|it| it.conn == conn)
+    }
+
     /// Returns the message's receiver if there is exactly one and it is a local non-queue
     /// subscription that sees the published subject.
     #[inline]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Hold;
+use crate::gateway::name_hash;
 
 /// The `server_name` of a member.
 pub type Member = Arc<str>;
@@ -111,7 +112,7 @@ pub struct RouteView {
     pub conflicts: Vec<String>,
     /// Whether this server has met a member of its cluster that has been rescued without it.
     pub is_superseded: bool,
-    /// The listed clusters of the gateways, and the discovered ones with a connection.
+    /// The listed clusters of the gateways, and the discovered ones with any connection.
     pub clusters: Vec<OtherCluster>,
 }
 
@@ -120,8 +121,18 @@ pub struct RouteView {
 pub struct OtherCluster {
     /// Name of the cluster.
     pub name: String,
+    /// Whether the configuration names it.
+    pub is_listed: bool,
     /// Whether it takes requests to JetStream.
     pub presence: Presence,
+}
+
+/// Start of the subjects on which clusters with JetStream talk, in the system account.
+pub const CLUSTER_SUBJECTS: &str = "$JSC.CLUSTER.";
+
+/// Returns the subject to which the members of a cluster subscribe once they have founded it.
+pub fn cluster_subject(name: &str) -> String {
+    format!("{CLUSTER_SUBJECTS}{}", name_hash(name).escape_ascii())
 }
 
 /// Whether another cluster takes requests to JetStream.

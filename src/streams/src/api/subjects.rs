@@ -41,14 +41,6 @@ pub(crate) fn is_other_api(prefix: &str) -> bool {
     }
 }
 
-/// Start of the subjects on which clusters talk, in the system account.
-pub(crate) const CLUSTERS: &str = "$JSC.CLUSTER.";
-
-/// Returns the subject of the messages for the registrar of a cluster.
-pub(crate) fn cluster(name: &str) -> String {
-    format!("{CLUSTERS}{}", super::short_hash(name))
-}
-
 /// Returns the subject of an event. `kind` is `ADVISORY` or `METRIC`.
 pub(crate) fn event(kind: &str, rest: &str) -> String {
     format!("$JS.EVENT.{kind}.{rest}")

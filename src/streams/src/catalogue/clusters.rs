@@ -28,14 +28,28 @@ impl Cluster {
         all.any(|it| it.name == name && it.presence == Presence::WithStreams)
     }
 
-    /// Returns the other clusters that store streams, and those that have never said otherwise.
+    /// Returns whether this cluster is founded, and its members can keep foreign entries.
+    pub(crate) fn can_answer_clusters(&self) -> bool {
+        let catalogue = self.catalogue();
+        catalogue.remaining().next().is_some() && catalogue.takes_clusters()
+    }
+
+    /// Returns the listed clusters that are away, and have never said whether they store streams.
+    pub(super) fn unknown_clusters(&self) -> Vec<String> {
+        let (roster, catalogue) = (self.roster(), self.catalogue());
+        let all = roster.view().into_iter().flat_map(|it| &it.clusters);
+        let away = all.filter(|it| it.is_listed && it.presence == Presence::Away);
+        let names = away.map(|it| it.name.clone());
+        let is_unknown = |it: &String| !catalogue.clusters().contains_key(it);
+        Vec::from_iter(names.filter(|it| is_unknown(it) && catalogue.takes_clusters()))
+    }
+
+    /// Returns the other clusters that store streams, or [may do so](Self::unknown_clusters).
     pub(super) fn storing_clusters(&self) -> BTreeSet<String> {
         let catalogue = self.catalogue();
-        let mut unknown = self.others_with(Presence::Away);
-        unknown.retain(|it| !catalogue.clusters().contains_key(it));
         let known = catalogue.clusters().keys();
         (known.filter(|it| catalogue.is_storing(it)).cloned())
-            .chain(unknown)
+            .chain(self.unknown_clusters())
             .chain(self.others_with(Presence::WithStreams))
             .filter(|_| catalogue.takes_clusters())
             .collect()
@@ -70,7 +84,10 @@ impl Cluster {
             return caller.passed_to == own;
         }
         let stores = |name: &str, presence| match presence {
-            Presence::Away => self.catalogue().is_storing(name),
+            Presence::Away => {
+                let catalogue = self.catalogue();
+                catalogue.is_storing(name) || !catalogue.clusters().contains_key(name)
+            }
             Presence::WithoutStreams => false,
             Presence::WithStreams => true,
         };

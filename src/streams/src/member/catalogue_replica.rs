@@ -7,6 +7,8 @@ use std::rc::Rc;
 use gnatsd_core::link::members::ClusterId;
 use gnatsd_core::quote::Printable;
 
+use gnatsd_core::link::members::cluster_subject;
+
 use super::advisories;
 use super::blank::Blank;
 use super::rescue::{Rescue, era_of};
@@ -56,6 +58,8 @@ pub(super) struct CatalogueReplica {
     is_leaving: bool,
     /// The link that has the subscription to the API.
     listening_on: Option<LinkId>,
+    /// The link with the subscription for the questions of other clusters.
+    answering_on: Option<LinkId>,
     standing: Standing,
 }
 
@@ -96,6 +100,7 @@ impl CatalogueReplica {
             is_fresh: false,
             is_leaving: false,
             listening_on: None,
+            answering_on: None,
             standing: Standing::default(),
             cluster,
         };
@@ -419,25 +424,30 @@ impl CatalogueReplica {
         }
     }
 
-    /// Subscribes to the API while this member takes part.
+    /// Subscribes to the API while this member takes part. Other clusters rely on the subscription
+    /// for their questions, so that waits until this one is founded and can answer them.
     fn listen(&mut self) {
         let services = self.cluster.services();
         let link = self.takes_part().then(|| services.api_link());
-        let old = std::mem::replace(&mut self.listening_on, link);
-        if old == link {
-            return;
-        }
-        let mut subscriptions = vec![(subjects::ALL_OF_API.to_owned(), Address::API)];
-        if (services.options().cluster.iter()).any(|it| it.has_gateways) {
-            subscriptions.push((subjects::cluster(&self.cluster.name()), Address::CLUSTERS));
-        }
-        for (subject, address) in subscriptions {
-            match (old, link) {
-                (_, Some(new)) => services.links().subscribe(new, &subject, "", address),
+        let has_gateways = (services.options().cluster.iter()).any(|it| it.has_gateways);
+        let for_clusters = link.filter(|_| has_gateways && self.cluster.can_answer_clusters());
+        let follow = |current, link, address, subject: &dyn Fn() -> String| {
+            match (std::mem::replace(current, link), link) {
+                (old, new) if old == new => {}
+                (_, Some(new)) => services.links().subscribe(new, &subject(), "", address),
                 (Some(old), None) => services.links().unsubscribe(old, address),
                 (None, None) => {}
-            }
-        }
+            };
+        };
+        let api = || subjects::ALL_OF_API.to_owned();
+        follow(&mut self.listening_on, link, Address::API, &api);
+        let own = || cluster_subject(&self.cluster.name());
+        follow(
+            &mut self.answering_on,
+            for_clusters,
+            Address::CLUSTERS,
+            &own,
+        );
     }
 
     fn pulse(&self, offers: Vec<Entry>, groups: &Groups) -> Pulse {

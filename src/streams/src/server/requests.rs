@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use gnatsd_core::link::members::CLUSTER_SUBJECTS;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -49,10 +50,7 @@ enum Handler {
 
 impl Streams {
     pub(super) fn handle_request(&mut self, message: Message, late_fence: Option<u64>) {
-        if message
-            .subject
-            .starts_with(api::subjects::CLUSTERS.as_bytes())
-        {
+        if message.subject.starts_with(CLUSTER_SUBJECTS.as_bytes()) {
             self.with_agent(|agent, local| agent.hear_cluster(message.payload, local));
             return;
         }

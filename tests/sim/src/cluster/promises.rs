@@ -176,7 +176,10 @@ impl<'a> Promises<'a> {
         let is_near = |sub: &Sub| plan.region(self.place(sub.conn).0) == plan.region(from);
         // A leaf does not know which of its hub's members are in another region.
         let is_preferred = [from, self.place(stays.conn).0].map(|host| plan.site(host).is_region);
-        if is_near(stays) && is_preferred.contains(&true) {
+        let is_leaving = |sub: &&Sub| {
+            self.has_ended(sub, window.end.tick) && !self.has_ended(sub, window.start.tick)
+        };
+        if is_near(stays) && is_preferred.contains(&true) && !members.iter().any(is_leaving) {
             let has_left = members
                 .iter()
                 .any(|it| !is_near(it) && has_received(it, id));

@@ -9,7 +9,7 @@ use super::slow_subjects::SlowSubjects;
 use super::{Connection, Connections, Output};
 use crate::accounts::{AccountId, Accounts};
 use crate::engine::refs::{ConnRef, Origin};
-use crate::gateway::{WRAPPING_TIME, WrappedReplies};
+use crate::gateway::{NewInterest, WRAPPING_TIME, WrappedReplies};
 use crate::interest::ConnKey;
 use crate::permissions::Permissions;
 use crate::proto::route::write::{self, LineStart};
@@ -219,6 +219,7 @@ pub(crate) struct Wires {
     holding_gateways: Vec<ConnKey>,
     /// What this server puts in front of a reply subject that it wraps.
     pub(crate) wrapping: Vec<u8>,
+    new_interest: NewInterest,
     /// Entries by account id. That of a removed account stays, because its subscriptions end later.
     accounts: Vec<Option<AccountStart>>,
     system: Option<AccountId>,
@@ -266,15 +267,21 @@ impl Wires {
     }
 
     /// Notes that an account has gained interest, which the other clusters will learn late.
-    pub(crate) fn start_wrapping(&mut self, id: AccountId, now: Time) {
+    pub(crate) fn start_wrapping(&mut self, id: AccountId, pattern: &[u8], now: Time) {
+        self.new_interest.add(id, pattern, now);
         if let Some(Some(account)) = self.accounts.get_mut(id.index()) {
             account.wraps_until = now + WRAPPING_TIME;
         }
     }
 
-    /// Returns whether the reply subjects of an account must be wrapped for other clusters.
+    /// Returns whether a reply subject must be wrapped for other clusters.
+    pub(crate) fn wraps(&self, id: AccountId, reply: &[u8], now: Time) -> bool {
+        self.new_interest.may_match(id, reply, now)
+    }
+
+    /// Returns whether any reply subject of an account may need a [wrapping](Self::wraps).
     #[inline]
-    pub(crate) fn wraps(&self, id: AccountId, now: Time) -> bool {
+    pub(crate) fn may_wrap(&self, id: AccountId, now: Time) -> bool {
         let account = self.accounts.get(id.index()).and_then(Option::as_ref);
         account.is_some_and(|it| now < it.wraps_until)
     }

@@ -228,7 +228,7 @@ fn server_line<'a>(
     buffer: &'a mut Option<LineStart>,
 ) -> Option<Line<'a>> {
     let wire = wires.get(sub.conn()).filter(|_| is_only_content(message))?;
-    if wire.side == Side::Outbound && wires.wraps(message.account, now) {
+    if wire.side == Side::Outbound && wires.may_wrap(message.account, now) {
         return None;
     }
     Some(Line {

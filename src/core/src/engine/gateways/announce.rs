@@ -158,19 +158,17 @@ impl Announcer {
         while let Some(offers) = parts.interest.offers()
             && let Some((id, changes)) = offers.pop_gateway_changes()
         {
-            let name = parts.connections.wires().account_name(id);
+            let wires = parts.connections.wires_mut();
             let [mut lines, mut ends] = [Vec::new(), Vec::new()];
             for offer in offers.changed(id, &changes) {
                 if let Some(has_interest) = offer.new_state_for_gateways() {
+                    if has_interest {
+                        wires.start_wrapping(id, offer.subject, parts.cx.now);
+                    }
                     let out = if has_interest { &mut lines } else { &mut ends };
+                    let name = wires.account_name(id);
                     write::interest(out, name, offer.subject, offer.queue, has_interest.into());
                 }
-            }
-            if !lines.is_empty() {
-                parts
-                    .connections
-                    .wires_mut()
-                    .start_wrapping(id, parts.cx.now);
             }
             // If one pattern replaces another, there must be no moment without both.
             lines.append(&mut ends);

@@ -1,6 +1,7 @@
 //! Handles the operations of the servers of other clusters.
 
 use super::Gateways;
+use super::report::shows_streams;
 use crate::engine::Edge;
 use crate::engine::connections::Side;
 use crate::engine::deliver::{Blocked, Deliveries, Outcome, Passage};
@@ -15,9 +16,6 @@ use crate::interest::{ConnKey, GATEWAY_ORIGIN};
 use crate::proto::encode;
 use crate::proto::route::{Recipients, RouteOp, RoutedMessage, Via, parse_routed};
 use crate::time::Time;
-
-/// Subject on which the servers with JetStream take its requests in the system account.
-pub(super) const API_SUBJECT: &[u8] = b"$JS.API.>";
 
 fn side_of(parts: &Parts, key: ConnKey) -> Option<Side> {
     parts.connections.wires().get(key).map(|it| it.side)
@@ -41,7 +39,7 @@ impl Learner for Gateways {
         };
         set_weight(parts, edge, key, id, wanted)?;
         self.unknown.remove(key, wanted);
-        if wanted.subject == API_SUBJECT {
+        if shows_streams(wanted.subject) {
             self.review_at = Time::ZERO;
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Gateways;
-use super::input::API_SUBJECT;
+use super::session::Session;
 use crate::dial::Target;
 use crate::engine::parts::Parts;
 use crate::engine::routes::Routes;
@@ -14,7 +14,7 @@ use crate::engine::snapshot::{
 };
 use crate::gateway::{RemoteCluster, name_hash};
 use crate::interest::{ConnKey, GATEWAY_ORIGIN, server_sid};
-use crate::link::members::{OtherCluster, Presence};
+use crate::link::members::{CLUSTER_SUBJECTS, OtherCluster, Presence, cluster_subject};
 use crate::time::Time;
 
 /// Time between two looks at the other clusters for the streams.
@@ -23,6 +23,13 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 const INTEREST_TIME: Duration = Duration::from_secs(2);
 /// Most subjects of one account that monitoring gets for a connection.
 const SUBJECTS_MAX: usize = 2048;
+/// Subject to which each nats-server with JetStream subscribes in the system account.
+const META_GROUP_SUBJECT: &str = "$NRG.V._meta_";
+
+/// Returns whether interest in a subject can show that a cluster has JetStream.
+pub(super) fn shows_streams(subject: &[u8]) -> bool {
+    subject.starts_with(CLUSTER_SUBJECTS.as_bytes()) || subject == META_GROUP_SUBJECT.as_bytes()
+}
 
 impl Gateways {
     fn connection_to(&self, target: &Target<RemoteCluster>) -> Option<ConnKey> {
@@ -34,7 +41,7 @@ impl Gateways {
     /// Tells the streams of a member which other clusters take the requests to JetStream.
     ///
     /// # Cost
-    /// Linear in the number of clusters.
+    /// Linear in the number of gateway connections for each discovered cluster.
     pub(super) fn review(&mut self, parts: &Parts, routes: &mut Routes) {
         if !self.info().streams {
             self.review_at = Time::NEVER;
@@ -42,9 +49,13 @@ impl Gateways {
         }
         self.review_at = parts.cx.now + REVIEW_INTERVAL;
         let targets = self.clusters.targets().iter();
-        let known = targets.filter(|it| it.remote().is_listed() || it.down_since().is_none());
+        let peers = || self.sessions.values().filter_map(Session::peer);
+        let known = targets.filter(|target| {
+            target.remote().is_listed() || peers().any(|it| it.gateway == target.remote().name)
+        });
         let mut clusters = Vec::from_iter(known.map(|target| OtherCluster {
             name: target.remote().name.clone(),
+            is_listed: target.remote().is_listed(),
             presence: self.presence(parts, target).unwrap_or(Presence::Away),
         }));
         clusters.sort();
@@ -59,8 +70,11 @@ impl Gateways {
             .filter(|&key| !is_silent(parts, key, now))?;
         let (peer, since) = self.sessions[&key].established()?;
         let system = parts.cx.config.accounts.system()?.name().as_bytes();
-        let sid = server_sid([GATEWAY_ORIGIN, system, API_SUBJECT, b""], 0);
-        match parts.interest.find(key, &sid) {
+        let find = |subject: &str| {
+            let sid = server_sid([GATEWAY_ORIGIN, system, subject.as_bytes(), b""], 0);
+            parts.interest.find(key, &sid)
+        };
+        match find(&cluster_subject(&peer.gateway)).or_else(|| find(META_GROUP_SUBJECT)) {
             Some(_) => Some(Presence::WithStreams),
             None if peer.streams || now.since(since) < INTEREST_TIME => None,
             None => Some(Presence::WithoutStreams),

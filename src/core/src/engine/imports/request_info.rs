@@ -3,13 +3,15 @@
 //! Services and JetStream trust this header. Whatever a client sends under its name is removed.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::auth::ShownOrigin;
 use crate::engine::Edge;
 use crate::engine::parts::Parts;
+use crate::gateway::RemoteCluster;
 use crate::interest::ConnKey;
 use crate::link::dead_letter;
 
@@ -33,6 +35,9 @@ pub(super) struct RequestInfo<'a> {
     server: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     cluster: &'a str,
+    /// The listed clusters. nats-server places a stream there if `cluster` cannot take it.
+    #[serde(skip_serializing_if = "<[_]>::is_empty", serialize_with = "names")]
+    alts: &'a [Arc<RemoteCluster>],
     /// Subject in `acc` that the client may publish to. See [`dead_letter`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) may_publish: Option<&'a str>,
@@ -41,6 +46,10 @@ pub(super) struct RequestInfo<'a> {
     reply: Option<&'a str>,
     #[serde(flatten)]
     client: Option<ClientDetails<'a>>,
+}
+
+fn names<S: Serializer>(clusters: &[Arc<RemoteCluster>], out: S) -> Result<S::Ok, S::Error> {
+    out.collect_seq(clusters.iter().map(|it| &it.name))
 }
 
 /// Fields that need `share` in the import.
@@ -88,6 +97,7 @@ impl<'a> RequestInfo<'a> {
                 ""
             },
             cluster: &config.info.cluster,
+            alts: config.gateway.as_ref().map_or(&[], |it| &it.remotes),
             may_publish: None,
             reply: None,
             client: shares.then(|| ClientDetails {

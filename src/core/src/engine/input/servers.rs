@@ -165,7 +165,7 @@ impl Engine {
                         gateways.handle_message(deliveries, parts, edge, sender, &plain, bytes)
                     }
                 }
-                .map(drop)
+                .map(|_| gateways.complete_answer(parts, routes, &sender, routed))
             }
             Ok(None) => Ok(()),
             Err(lane) => Err(lane.into()),

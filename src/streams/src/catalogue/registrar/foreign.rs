@@ -281,13 +281,20 @@ pub(super) async fn destination(
     if name.is_some_and(|it| desk.find(it).is_some()) {
         return Ok(None);
     }
-    desk.wait(|| cluster.unlisted_cluster().is_none().then_some(Ok(())))
-        .await?;
+    let is_known = || name.is_none() || cluster.unlisted_cluster().is_none();
+    if desk.wait(|| is_known().then_some(Ok(()))).await.is_err() {
+        let other = cluster.unlisted_cluster().unwrap_or_default();
+        let reason = format!("the cluster {other} does not list its streams");
+        return Err(ApiError::unavailable(reason));
+    }
     if let Some(entry) = name.and_then(|it| cluster.find_foreign(desk.account(), it)) {
         return match cluster.is_present(&entry.cluster) {
             true => Ok(Some(entry.cluster.clone())),
             false => Err(ApiError::stream_down(remedy::cluster(&entry.cluster))),
         };
+    }
+    if let Some(other) = name.and(cluster.unknown_clusters().pop()) {
+        return Err(ApiError::unavailable(remedy::cluster(&other)));
     }
     let placed = |it: &StreamConfig| cluster.placed_cluster(&it.placement, it.replicas());
     let other = match request {

@@ -6,10 +6,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use gnatsd_core::link::members::cluster_subject;
 use serde::{Deserialize, Serialize};
 
 use super::lists::{Infos, Usages};
-use crate::api::{ApiError, SECOND, subjects};
+use crate::api::{ApiError, SECOND};
 use crate::catalogue::shared::Cluster;
 use crate::interface::{Member, Nanos};
 use crate::links::protocol;
@@ -84,7 +85,7 @@ pub(super) fn send(cluster: &Cluster, to: &str, number: u64, content: Content) {
     };
     let json = serde_json::to_vec(&envelope).expect("all keys are strings");
     let mut out = Vec::new();
-    protocol::publish(&mut out, subjects::cluster(to).as_bytes(), &json);
+    protocol::publish(&mut out, cluster_subject(to).as_bytes(), &json);
     let services = cluster.services();
     services.links().send(services.api_link(), out);
 }

@@ -105,6 +105,18 @@ pub(super) async fn reserve(
     Err(ApiError::TEMPORARILY_UNAVAILABLE)
 }
 
+/// Returns a third cluster that is away, and has the name or a subject. A new cluster may never
+/// have heard of it.
+fn absent_holder(desk: &Desk, config: &StreamConfig, is_new: bool) -> Option<String> {
+    let foreign = desk.account().foreign();
+    let all = foreign.names().flat_map(|it| foreign.named(it));
+    let mut absent = all.filter(|it| !desk.cluster().is_present(&it.cluster));
+    let holder = absent.find(|it| {
+        is_new && it.config.name == config.name || config.check_overlap([&*it.config]).is_err()
+    });
+    holder.map(|it| it.cluster.clone())
+}
+
 /// Answers the reservation of another cluster.
 pub(super) async fn answer(desk: &Desk, entry: Rc<ForeignEntry>, is_new: bool) -> Answer {
     desk.round().await;
@@ -118,6 +130,8 @@ pub(super) async fn answer(desk: &Desk, entry: Rc<ForeignEntry>, is_new: bool) -
         return Answer::Held;
     } else if let Err(error) = desk.account().check_overlap(config) {
         return Answer::Refused(error);
+    } else if let Some(other) = absent_holder(desk, config, is_new) {
+        return Answer::Refused(ApiError::unavailable(remedy::cluster(&other)));
     } else if (is_new && own.iter().any(|it| it.config.name == config.name))
         || config
             .check_overlap(own.iter().map(|it| &*it.config))

@@ -196,7 +196,11 @@ impl Fanout<'_> {
     ) {
         let key = receivers[0].target.conn;
         let wire = self.connections.wires().get(key);
-        let wrapped = wire.and_then(|it| it.wrapped.get(message.account, message.subject));
+        let wrapped = wire.and_then(|wire| {
+            let wrapped = wire.wrapped.get(message.account, message.subject)?;
+            // A nats-server would send a second copy to the other receivers.
+            (wire.has_via || self.set.is_only_for(key, &mut self.meter)).then_some(wrapped)
+        });
         let subject = wrapped.as_deref().unwrap_or(message.subject);
         self.send_inlined::<true>(
             receivers,

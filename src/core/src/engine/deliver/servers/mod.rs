@@ -60,23 +60,37 @@ pub(super) struct Chosen {
     served: usize,
     /// Cluster of the leaf that has sent the message, if routes must learn it.
     origin: Option<Rc<[u8]>>,
-    /// Tail of the message with a wrapped reply subject, or nothing if no receiver needs that.
-    wrapped_tail: Vec<u8>,
-    /// Whether routes get that tail, too, and not only gateways.
-    wraps_for_routes: bool,
+    wrapper: Wrapper,
 }
 
-impl Chosen {
+/// Wraps the reply subject of the current message for the servers that need that.
+#[derive(Debug, Default)]
+struct Wrapper {
+    /// The start of the wrapped subject, or nothing if no receiver needs it.
+    wrapping: Vec<u8>,
+    /// Whether routes need it, too, and not only gateways.
+    is_for_routes: bool,
+    tail: Vec<u8>,
+}
+
+impl Wrapper {
     /// Returns `message` as a server on this `side` must get it.
-    fn form_for<'a>(&'a self, side: Option<Side>, message: &Envelope<'a>) -> Envelope<'a> {
-        let is_wrapped = !self.wrapped_tail.is_empty()
-            && (side == Some(Side::Outbound) || side == Some(Side::Route) && self.wraps_for_routes);
+    ///
+    /// The tail is built for each copy, because it differs within a run, and a held message can
+    /// lose its body to a shared buffer.
+    ///
+    /// # Cost
+    /// Linear in the tail, whose copy for that server is charged.
+    fn apply<'a>(&'a mut self, side: Option<Side>, message: &Envelope<'a>) -> Envelope<'a> {
+        if side != Some(Side::Outbound) && !(side == Some(Side::Route) && self.is_for_routes) {
+            return *message;
+        }
+        self.tail.clear();
+        self.tail.shrink_to(TAIL_BYTES_KEPT);
+        self.tail.extend_from_slice(&self.wrapping);
+        self.tail.extend_from_slice(message.tail);
         Envelope {
-            tail: if is_wrapped {
-                &self.wrapped_tail
-            } else {
-                message.tail
-            },
+            tail: &self.tail,
             ..*message
         }
     }
@@ -115,15 +129,17 @@ impl Fanout<'_> {
             self.stop_at = self.cx.quota.delivery_work();
             return self.continue_to_servers(message, None);
         };
-        let chosen = mem::take(&mut self.scratch.servers);
+        let mut chosen = mem::take(&mut self.scratch.servers);
         for receivers in chosen
             .receivers
             .chunk_by(|a, b| a.target.conn == b.target.conn)
         {
             if is_wrapped {
-                // The messages of a run with a reply subject are equal.
-                let message = chosen.form_for(self.side_of(receivers), message);
-                (0..run.count()).for_each(|_| self.send(receivers, &message, None));
+                for (tail, _) in run.messages() {
+                    let message = Envelope { tail, ..*message };
+                    let message = chosen.wrapper.apply(self.side_of(receivers), &message);
+                    self.send(receivers, &message, None);
+                }
             } else {
                 self.send_run(receivers, message, run);
             }
@@ -137,17 +153,18 @@ impl Fanout<'_> {
         wire.map(|it| it.side)
     }
 
-    /// Prepares the tail with a wrapped reply subject, and returns whether a receiver needs it.
+    /// Chooses the wrapping of the reply subject, and returns whether a receiver needs it.
     ///
     /// # Cost
-    /// Linear in the receivers and in the tail, whose copy for one of them is charged.
+    /// Linear in the receivers, whose choice was charged.
     #[inline(never)]
     fn wrap(&mut self, message: &Envelope<'_>, passage: &Passage<'_>) -> bool {
         let (wires, chosen) = (self.connections.wires(), &mut self.scratch.servers);
-        chosen.wrapped_tail.clear();
-        chosen.wraps_for_routes = !passage.wrapping.is_empty();
+        let wrapper = &mut chosen.wrapper;
+        wrapper.wrapping.clear();
+        wrapper.is_for_routes = !passage.wrapping.is_empty();
         let wrapping = match passage.wrapping {
-            b"" if wires.wraps(message.account, self.cx.now) => &wires.wrapping,
+            b"" if wires.may_wrap(message.account, self.cx.now) => &wires.wrapping,
             b"" => return false,
             wrapping => wrapping,
         };
@@ -155,12 +172,13 @@ impl Fanout<'_> {
             .receivers
             .iter()
             .filter_map(|it| wires.get(it.target.conn));
-        let is_needed = message.line().reply.is_some()
-            && (chosen.wraps_for_routes || sides.any(|it| it.side == Side::Outbound));
+        let is_needed = message.line().reply.is_some_and(|reply| {
+            wrapper.is_for_routes
+                || sides.any(|it| it.side == Side::Outbound)
+                    && wires.wraps(message.account, reply, self.cx.now)
+        });
         if is_needed {
-            chosen.wrapped_tail.shrink_to(TAIL_BYTES_KEPT);
-            chosen.wrapped_tail.extend_from_slice(wrapping);
-            chosen.wrapped_tail.extend_from_slice(message.tail);
+            wrapper.wrapping.extend_from_slice(wrapping);
         }
         is_needed
     }
@@ -180,10 +198,10 @@ impl Fanout<'_> {
         let mut chosen = mem::take(&mut self.scratch.servers);
         let rest = &chosen.receivers[chosen.served..];
         for receivers in rest.chunk_by(|a, b| a.copy_key(set) == b.copy_key(set)) {
-            let (origin, wrapped) = (chosen.origin.as_deref(), !chosen.wrapped_tail.is_empty());
-            let message = match wrapped {
-                true => &chosen.form_for(self.side_of(receivers), message),
-                false => message,
+            let origin = chosen.origin.as_deref();
+            let message = match chosen.wrapper.wrapping.is_empty() {
+                true => message,
+                false => &chosen.wrapper.apply(self.side_of(receivers), message),
             };
             match guard {
                 None => self.send(receivers, message, origin),
