@@ -116,7 +116,9 @@ fn work_queue_keeps_its_jobs_for_a_source_whose_cluster_is_away() {
     request(&mut client, "JOBS", "first");
     wait_count("ALL", 1);
     west.kill();
-    wait_error(&east, "STREAM.INFO.ALL", Value::Null, OFFLINE);
+    wait_error(&east, "STREAM.CREATE.ALL", json!({"name": "ALL"}), OFFLINE);
+    let info = request(&mut client, "$JS.API.STREAM.INFO.ALL", "");
+    assert_eq!(info["error"]["err_code"], OFFLINE);
     assert_eq!(request(&mut client, "JOBS", "second")["seq"], 2);
     let _west = storing.server(1, &storing.regions, "").start();
     wait_count("ALL", 2);
@@ -138,6 +140,8 @@ fn lost_cluster_keeps_its_names_until_it_is_removed() {
     let mut client = login(&east, "a");
     assert_eq!(create(&mut client, json!({"name": "FAR"})), OFFLINE);
     assert_eq!(create(&mut client, json!({"name": "NEW"})), UNAVAILABLE);
+    let purge = request(&mut client, "$JS.API.STREAM.PURGE.FAR", "");
+    assert_eq!(purge["error"]["err_code"], UNAVAILABLE);
     let list = request(&mut client, "$JS.API.STREAM.LIST", "");
     assert_eq!(list["missing"], json!(["FAR"]));
     let removal = r#"{"peer":"WEST"}"#;
@@ -188,4 +192,27 @@ fn stream_is_not_missing_while_a_listed_cluster_has_never_answered() {
     let answer = request(&mut login(&east, "a"), "$JS.API.STREAM.INFO.FAR", "");
     let text = answer["error"]["description"].as_str().unwrap();
     assert!(text.contains("the cluster WEST is away"), "{answer}");
+}
+
+#[test]
+fn cluster_without_a_majority_leaves_the_requests_to_the_next_one() {
+    let storing = Storing::new();
+    let places = Members::new(Driver::Epoll, 1, 2);
+    let [_first, mut second] =
+        [(0, storing.regions[0]), (1, Region::new("EAST"))].map(|(at, it)| {
+            let member = places.conf(at, "", "").replace("name: C,", "name: EAST,");
+            start(it, &storing.regions, "", &(member + ACCOUNTS))
+        });
+    let west = storing.server(1, &storing.regions, "").start();
+    let north = start(Region::new("NORTH"), &storing.regions, "", ACCOUNTS);
+    wait_error(&west, "STREAM.CREATE.A", json!({"name": "A"}), 0);
+    wait_creation(&north);
+    second.kill();
+    wait_error(
+        &north,
+        "STREAM.UPDATE.A",
+        json!({"name": "A", "max_msgs": 5}),
+        0,
+    );
+    wait_error(&north, "STREAM.NAMES", Value::Null, 0);
 }

@@ -13,14 +13,20 @@ use crate::time::Time;
 /// Time within which interest reaches the other clusters. Source: nats-server 2.15.
 pub(crate) const WRAPPING_TIME: Duration = Duration::from_secs(2);
 /// Most bytes for the subjects of one connection. Beyond them, replies follow the interest.
-const BYTES_MAX: usize = 32 * 1024 * 1024;
+const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The recent wrappings of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct WrappedReplies {
-    by_plain: BTreeMap<Rc<[u8]>, (AccountId, Rc<[u8]>)>,
+    accounts: BTreeMap<AccountId, OfAccount>,
     /// The plain subjects with the ends of their lifetimes, oldest first.
-    ends: VecDeque<(Time, Rc<[u8]>)>,
+    ends: VecDeque<(Time, AccountId, Rc<[u8]>)>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct OfAccount {
+    by_plain: BTreeMap<Rc<[u8]>, Rc<[u8]>>,
     bytes: usize,
 }
 
@@ -31,13 +37,16 @@ fn bytes_of(wrapped: &[u8]) -> usize {
 
 impl WrappedReplies {
     pub(crate) fn get(&self, account: AccountId, plain: &[u8]) -> Option<Rc<[u8]>> {
-        let (_, wrapped) = self.by_plain.get(plain).filter(|it| it.0 == account)?;
-        Some(Rc::clone(wrapped))
+        self.accounts.get(&account)?.by_plain.get(plain).cloned()
     }
 
-    /// Returns whether a subject is new, and there is room for it.
-    pub(crate) fn takes(&self, plain: &[u8]) -> bool {
-        self.bytes < BYTES_MAX && !self.by_plain.contains_key(plain)
+    /// Returns whether a subject is new, and there is room for it. An account leaves as much to
+    /// the others as it takes.
+    pub(crate) fn takes(&self, account: AccountId, plain: &[u8]) -> bool {
+        match self.accounts.get(&account) {
+            Some(own) => self.bytes + own.bytes < BYTES_MAX && !own.by_plain.contains_key(plain),
+            None => self.bytes < BYTES_MAX,
+        }
     }
 
     /// Adds a subject that this table [takes](Self::takes). Returns the end of its lifetime.
@@ -47,11 +56,12 @@ impl WrappedReplies {
         [plain, wrapped]: [&[u8]; 2],
         now: Time,
     ) -> Time {
-        let plain = Rc::from(plain);
+        let (plain, own) = (Rc::from(plain), self.accounts.entry(account).or_default());
         self.bytes += bytes_of(wrapped);
+        own.bytes += bytes_of(wrapped);
         self.ends
-            .push_back((now + WRAPPING_TIME, Rc::clone(&plain)));
-        self.by_plain.insert(plain, (account, wrapped.into()));
+            .push_back((now + WRAPPING_TIME, account, Rc::clone(&plain)));
+        own.by_plain.insert(plain, wrapped.into());
         now + WRAPPING_TIME
     }
 
@@ -60,9 +70,34 @@ impl WrappedReplies {
     }
 
     /// Removes and returns a plain subject whose lifetime has ended.
-    pub(crate) fn pop_ended(&mut self, now: Time) -> Option<Rc<[u8]>> {
-        let (_, plain) = self.ends.pop_front_if(|it| it.0 <= now)?;
-        self.bytes -= bytes_of(&self.by_plain.remove(&plain)?.1);
-        Some(plain)
+    pub(crate) fn pop_ended(&mut self, now: Time) -> Option<(AccountId, Rc<[u8]>)> {
+        let (_, account, plain) = self.ends.pop_front_if(|it| it.0 <= now)?;
+        let own = self.accounts.get_mut(&account)?;
+        let bytes = bytes_of(&own.by_plain.remove(&plain)?);
+        (self.bytes, own.bytes) = (self.bytes - bytes, own.bytes - bytes);
+        if own.by_plain.is_empty() {
+            self.accounts.remove(&account);
+        }
+        Some((account, plain))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_account_leaves_room_for_the_same_subjects_of_another() {
+        let (mut table, [a, b]) = (WrappedReplies::default(), [1, 2].map(AccountId));
+        let long = vec![b'x'; 1 << 20];
+        for plain in (0..100).map(|it| [it]) {
+            if table.takes(a, &plain) {
+                table.add(a, [&plain, &long], Time::ZERO);
+            }
+        }
+        assert!(!table.takes(a, b"new") && table.takes(b, &[0]));
+        assert_eq!(table.get(b, &[0]), None);
+        while table.pop_ended(Time::ZERO + WRAPPING_TIME).is_some() {}
+        assert!(table.takes(a, &[0]) && table.bytes == 0);
     }
 }

@@ -28,10 +28,12 @@ impl Cluster {
         all.any(|it| it.name == name && it.presence == Presence::WithStreams)
     }
 
-    /// Returns whether this cluster is founded, and its members can keep foreign entries.
+    /// Returns whether this cluster is founded and led, and its members can keep foreign entries.
     pub(crate) fn can_answer_clusters(&self) -> bool {
         let catalogue = self.catalogue();
-        catalogue.remaining().next().is_some() && catalogue.takes_clusters()
+        catalogue.remaining().next().is_some()
+            && catalogue.takes_clusters()
+            && !self.is_leaderless()
     }
 
     /// Returns the listed clusters that are away, and have never said whether they store streams.
@@ -53,6 +55,12 @@ impl Cluster {
             .chain(self.others_with(Presence::WithStreams))
             .filter(|_| catalogue.takes_clusters())
             .collect()
+    }
+
+    /// Returns one of the [storing clusters](Self::storing_clusters) that is away.
+    pub(super) fn absent_cluster(&self) -> Option<String> {
+        let mut all = self.storing_clusters().into_iter();
+        all.find(|it| !self.is_present(it))
     }
 
     /// Returns a cluster that takes requests, but has not listed its streams yet.
@@ -97,7 +105,8 @@ impl Cluster {
                 .iter()
                 .all(|it| match it.name == caller.cluster {
                     true => !stores(&it.name, it.presence),
-                    false => it.presence != Presence::WithStreams || own < it.name,
+                    false if it.presence != Presence::WithStreams => true,
+                    false => own < it.name && self.can_answer_clusters(),
                 })
     }
 

@@ -1,6 +1,6 @@
 //! The state that the parts of a member share. No borrow of it may last across a wait.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ pub(crate) struct Cluster {
     proposals: RefCell<Proposals>,
     roster: RefCell<Roster>,
     frames: RefCell<Vec<Frame>>,
+    is_leaderless: Cell<bool>,
 }
 
 impl Cluster {
@@ -33,6 +34,7 @@ impl Cluster {
             catalogue: RefCell::default(),
             proposals: RefCell::default(),
             frames: RefCell::default(),
+            is_leaderless: Cell::new(false),
         }
     }
 
@@ -46,6 +48,15 @@ impl Cluster {
 
     pub(crate) fn now(&self) -> Nanos {
         self.runtime().now()
+    }
+
+    /// Returns whether the catalogue has had no leader for longer than an election takes.
+    pub(super) fn is_leaderless(&self) -> bool {
+        self.is_leaderless.get()
+    }
+
+    pub(crate) fn set_leaderless(&self, is_leaderless: bool) {
+        self.is_leaderless.set(is_leaderless);
     }
 
     /// Returns the name of this member.

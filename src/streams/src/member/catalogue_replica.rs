@@ -425,7 +425,7 @@ impl CatalogueReplica {
     }
 
     /// Subscribes to the API while this member takes part. Other clusters rely on the subscription
-    /// for their questions, so that waits until this one is founded and can answer them.
+    /// for their questions, so that exists only while this one can answer them.
     fn listen(&mut self) {
         let services = self.cluster.services();
         let link = self.takes_part().then(|| services.api_link());

@@ -37,6 +37,7 @@ impl Watch {
         } else {
             self.catalogue_ticks.saturating_add(1)
         };
+        cluster.set_leaderless(self.catalogue_ticks >= LEADERLESS_TICKS);
         self.ticks = (self.ticks + 1) % LOOK_TICKS;
         if self.ticks > 0 {
             return;

@@ -155,9 +155,9 @@ impl Gateways {
         let of_stream = split_stream_reply(reply.plain).map(|it| it.0);
         let plain = of_stream.unwrap_or(reply.plain);
         let key = self.outbound.get(reply.cluster).copied();
-        let Some(key) = key
-            .filter(|&key| parts.connections[key].is_open() && takes_wrapping(parts, key, plain))
-        else {
+        let Some(key) = key.filter(|&key| {
+            parts.connections[key].is_open() && takes_wrapping(parts, (key, account), plain)
+        }) else {
             return Ok(());
         };
         // Known interest can be about to end, or belong to another member. Only the many

@@ -141,7 +141,7 @@ impl<'a> Arrival<'a> {
             // The interest in acknowledgements is older than their deliveries.
             && parts.connections[key].peer.is_dialled()
             && !plain.starts_with(b"$JS.")
-            && takes_wrapping(parts, key, plain)
+            && takes_wrapping(parts, (key, parts.connections[key].account()), plain)
             && let place = (key, parts.connections[key].account())
             && let Err(full) = remember_wrapping(parts, edge, place, [plain, wrapped])
         {

@@ -10,16 +10,21 @@ use crate::interest::{ConnKey, GATEWAY_ORIGIN, server_sid};
 use crate::subject::is_valid_literal;
 
 /// Returns a sid that no interest of the other server has.
-fn sid(parts: &Parts, key: ConnKey, plain: &[u8]) -> Vec<u8> {
+fn sid(parts: &Parts, (key, account): (ConnKey, AccountId), plain: &[u8]) -> Vec<u8> {
     let is_gateway = parts.connections[key].peer.is_gateway();
     let origin = if is_gateway { GATEWAY_ORIGIN } else { b"" };
-    [&server_sid([origin, b"", plain, b""], 0)[..], b"wrapped"].concat()
+    let mark = format!("wrapped{}", account.index());
+    [&server_sid([origin, b"", plain, b""], 0), mark.as_bytes()].concat()
 }
 
 /// Returns whether the connection `key` can [remember](remember_wrapping) a reply subject.
-pub(crate) fn takes_wrapping(parts: &Parts, key: ConnKey, plain: &[u8]) -> bool {
+pub(crate) fn takes_wrapping(
+    parts: &Parts,
+    (key, account): (ConnKey, AccountId),
+    plain: &[u8],
+) -> bool {
     let wire = parts.connections.wires().get(key);
-    wire.is_some_and(|it| it.wrapped.takes(plain)) && is_valid_literal(plain)
+    wire.is_some_and(|it| it.wrapped.takes(account, plain)) && is_valid_literal(plain)
 }
 
 /// Lets the replies to `plain` leave on `key` as `wrapped` for a short time.
@@ -32,7 +37,7 @@ pub(crate) fn remember_wrapping(
     (key, account): (ConnKey, AccountId),
     [plain, wrapped]: [&[u8]; 2],
 ) -> Result<(), FullLane> {
-    let sid = sid(parts, key, plain);
+    let sid = sid(parts, (key, account), plain);
     add_interest(parts, edge, key, account, plain, None, &sid)?;
     if let Some(wire) = parts.connections.wires_mut().get_mut(key) {
         let end = wire.wrapped.add(account, [plain, wrapped], parts.cx.now);
@@ -51,7 +56,9 @@ pub(crate) fn forget_old_wrappings(parts: &mut Parts, key: ConnKey) {
         let ended = wire.wrapped.pop_ended(parts.cx.now);
         wire.choose_path();
         match (ended, wire.wrapped.next_end()) {
-            (Some(plain), _) => remove_interest(parts, key, &sid(parts, key, &plain)),
+            (Some((account, plain)), _) => {
+                remove_interest(parts, key, &sid(parts, (key, account), &plain))
+            }
             (None, Some(next)) => return parts.connections.schedule_timer(key, next),
             (None, None) => return,
         }

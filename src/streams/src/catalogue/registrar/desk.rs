@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::foreign::Reported;
+use super::late_refusals::LateRefusals;
 use super::questions::{Answer, Question, Questions};
 use super::reservations::Reservations;
 use crate::api::{ApiError, SECOND};
@@ -13,7 +14,7 @@ use crate::catalogue::messages::{Findings, Message, Survey};
 use crate::catalogue::shared::Cluster;
 use crate::interface::{Member, Nanos};
 use crate::runtime::until;
-use crate::services::Account;
+use crate::services::{Account, Caller};
 
 /// Longest wait for the holders of a stream. It spans an election.
 pub(super) const PATIENCE: Nanos = 10 * SECOND;
@@ -40,6 +41,7 @@ pub(super) struct Shared {
     pub(super) questions: Questions,
     reservations: Reservations,
     reported: Reported,
+    pub(super) late_refusals: LateRefusals,
 }
 
 /// The surroundings of one request.
@@ -49,6 +51,7 @@ pub(super) struct Desk {
     shared: Rc<Shared>,
     /// The name of the stream that the request has changed or reserved.
     changed: Cell<Option<String>>,
+    is_refusal_late: Cell<bool>,
 }
 
 impl Desk {
@@ -58,6 +61,7 @@ impl Desk {
             account,
             shared,
             changed: Cell::new(None),
+            is_refusal_late: Cell::new(false),
         }
     }
 
@@ -83,6 +87,20 @@ impl Desk {
 
     pub(super) fn take_change(&self) -> Option<String> {
         self.changed.take()
+    }
+
+    /// Lets [`refuse`](Self::refuse) give another cluster time for its answer.
+    pub(super) fn delay_refusal(&self) {
+        self.is_refusal_late.set(true);
+    }
+
+    pub(super) fn refuse(&self, caller: Caller, error: ApiError) {
+        match self.is_refusal_late.get() {
+            true => {
+                (self.shared.late_refusals).add(self.cluster.now(), &self.account, caller, error)
+            }
+            false => caller.answer(&self.account, Err(error), Vec::new()),
+        }
     }
 
     pub(super) fn find(&self, name: &str) -> Option<Rc<Entry>> {

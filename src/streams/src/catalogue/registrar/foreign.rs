@@ -221,9 +221,12 @@ fn propose_listing(desk: &Desk, name: &str, listing: Listing) {
 }
 
 fn propose_without_streams(cluster: &Cluster, name: String) {
+    let known = cluster.catalogue().clusters().get(&name).cloned();
     cluster.proposals().put(Item::Cluster(ClusterProfile {
         name,
-        ..ClusterProfile::default()
+        members: BTreeMap::new(),
+        // It tells the origins of its mirrors and sources that these are gone.
+        horizon: known.map_or(0, |it| it.horizon),
     }));
 }
 
@@ -267,6 +270,20 @@ pub(super) fn pass_on(desk: &Desk, caller: &Caller, to: &str) {
     services.links().send(services.api_link(), out);
 }
 
+/// Returns the error for a request about a stream of a cluster that this member does not reach.
+fn refusal(desk: &Desk, caller: &Caller, absent: &str) -> ApiError {
+    let advice = remedy::cluster(absent);
+    if caller.cluster == desk.cluster().name() && Request::addressee(caller.call()).is_none() {
+        return ApiError::stream_down(advice);
+    }
+    // The server of the client may reach it. Its answer must then come first.
+    desk.delay_refusal();
+    match caller.is_read() {
+        true => ApiError::stream_down(advice),
+        false => ApiError::unavailable(advice),
+    }
+}
+
 /// Returns the other cluster that has the stream or member of a request, or should get the stream.
 ///
 /// # Errors
@@ -274,6 +291,7 @@ pub(super) fn pass_on(desk: &Desk, caller: &Caller, to: &str) {
 /// applications would create them again.
 pub(super) async fn destination(
     desk: &Desk,
+    caller: &Caller,
     request: &Request,
 ) -> Result<Option<String>, ApiError> {
     let cluster = desk.cluster();
@@ -290,7 +308,7 @@ pub(super) async fn destination(
     if let Some(entry) = name.and_then(|it| cluster.find_foreign(desk.account(), it)) {
         return match cluster.is_present(&entry.cluster) {
             true => Ok(Some(entry.cluster.clone())),
-            false => Err(ApiError::stream_down(remedy::cluster(&entry.cluster))),
+            false => Err(refusal(desk, caller, &entry.cluster)),
         };
     }
     if let Some(other) = name.and(cluster.unknown_clusters().pop()) {

@@ -9,7 +9,7 @@
 //! | `changes.rs`, `removals.rs`, `lists.rs` | the requests |
 //! | `absence.rs` | the requests that absent members keep from their effect |
 //! | `deposits.rs` | the consumers of streams in memory |
-//! | `questions.rs`, `reservations.rs`, `foreign.rs` | the dealings with other clusters |
+//! | `questions.rs`, `reservations.rs`, `foreign.rs`, `late_refusals.rs` | the dealings with other clusters |
 //! | `rescue.rs` | new first voters for groups without a majority |
 //! | `stages.rs` | the changes that follow from what the members report |
 
@@ -19,6 +19,7 @@ mod deposits;
 mod desk;
 mod foreign;
 mod last_voter;
+mod late_refusals;
 mod lists;
 pub(super) mod questions;
 mod removals;
@@ -140,9 +141,10 @@ impl Registrar {
             if let Some(name) = desk.take_change() {
                 Box::pin(foreign::report_change(&desk, name)).await;
             }
-            if let Some(answer) = answer.transpose() {
-                let answer = answer.and_then(|body| caller.success(&body));
-                caller.answer(desk.account(), answer, Vec::new());
+            match answer {
+                Ok(Some(body)) => caller.answer(desk.account(), caller.success(&body), Vec::new()),
+                Ok(None) => {}
+                Err(error) => desk.refuse(caller, error),
             }
         });
     }
@@ -254,6 +256,7 @@ impl Registrar {
             }
         }
         self.questions.values_mut().for_each(Queue::poll);
+        self.shared.late_refusals.send_due(cluster.now());
     }
 }
 
@@ -263,7 +266,7 @@ async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Result<Option
     // A request is passed on only once for an entry, because that may be old.
     if caller.passed_to.is_empty()
         && !matches!(request, Request::AccountPurge(_))
-        && let Some(other) = foreign::destination(desk, &request).await?
+        && let Some(other) = foreign::destination(desk, caller, &request).await?
     {
         // The holder of a stream has got its own copy of a call.
         if Request::addressee(caller.call()).is_none() {

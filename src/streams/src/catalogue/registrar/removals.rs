@@ -272,5 +272,9 @@ pub(super) async fn purge_account(desk: &Desk, account: &str) -> Result<Value, A
             .put(Item::Stream(entry.deleted()));
     }
     desk.round().await;
-    Ok(json!({ "initiated": true }))
+    // Each cluster purges its own streams.
+    match desk.cluster().absent_cluster() {
+        Some(absent) => Err(ApiError::unavailable(remedy::cluster(&absent))),
+        None => Ok(json!({ "initiated": true })),
+    }
 }

@@ -68,8 +68,8 @@ pub(super) async fn reserve(
     let mut kept = None;
     while cluster.now() < deadline {
         let others = cluster.storing_clusters();
-        if let Some(absent) = others.iter().find(|it| !cluster.is_present(it)) {
-            return Err(ApiError::unavailable(remedy::cluster(absent)));
+        if let Some(absent) = cluster.absent_cluster() {
+            return Err(ApiError::unavailable(remedy::cluster(&absent)));
         }
         desk.note_change(&config.name);
         let entry = kept.unwrap_or_else(|| hold(desk, config.clone()));
