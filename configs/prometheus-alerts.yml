@@ -283,7 +283,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.server_id }}: A setting keeps clients from their streams{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "Give all members the same accounts and domain, let the routes pass $JS.>, _R_.>, the inboxes and the subjects of the streams, and reload."
+          description: "Give all members the same accounts and domain, let the routes pass $JS.>, _R_.>, the inboxes and the subjects of the streams, and reload. Across gateways, all clusters with JetStream must run gnatsd, and their streams need different names."
 
       - alert: GnatsdStrayDirectory
         expr: gnatsd_health_cause{cause="stray_directory"} == 1

@@ -6,6 +6,8 @@ use gnatsd_core::route::MemberState;
 use gnatsd_host::text::host_port;
 use gnatsd_streams::interface::{IllPart, StreamFault, StreamFaults, join_names};
 
+use serde_json::json;
+
 use super::facts::Facts;
 use super::texts::{argument, file_argument, stream_name};
 
@@ -251,10 +253,17 @@ fn last_resort(facts: &Facts<'_>, missing: &Missing) -> Option<String> {
             list(others, others.len(), "member")
         ),
     };
+    // That command of `nats` fails with the meta groups of several clusters.
+    let step = match facts.shards.gateways.clusters.is_empty() {
+        true => format!(
+            "run \"nats server cluster peer-remove {}\"",
+            argument(first)
+        ),
+        false => format!("send {} to $JS.API.SERVER.REMOVE", json!({ "peer": first })),
+    };
     Some(format!(
-        "If {who} is gone for good, run \"nats server cluster peer-remove {}\" in the system \
-         account, take it out of routes, and reload.{rest}",
-        argument(first)
+        "If {who} is gone for good, {step} in the system account, take it out of routes, and \
+         reload.{rest}"
     ))
 }
 

@@ -122,6 +122,9 @@ fn settings(pages: &Pages, table: &Accounts) -> Settings {
         has_peers: config.route_port().is_some()
             || config.has_gateways()
             || config.options.has_system_remote(),
+        region: (config.options.cluster_name())
+            .filter(|_| config.has_gateways())
+            .map(str::to_owned),
     }
 }
 

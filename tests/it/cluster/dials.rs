@@ -146,7 +146,7 @@ fn reports_of_members_at_own_ports_are_not_dialled() {
         // A name and a free port are known only when the socket is bound.
         let websocket = "websocket { listen: \"localhost:-1\", no_tls: true }";
         let conf = format!(
-            "{}\n{websocket}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}\nmqtt {{ listen: \"127.0.0.1:-1\" }}\nports_file_dir: \"@DIR@\"",
+            "{}\n{websocket}\nleafnodes {{ listen: \"127.0.0.1:-1\" }}\nmqtt {{ listen: \"127.0.0.1:-1\" }}\ngateway {{ name: C, listen: \"127.0.0.1:-1\" }}\nports_file_dir: \"@DIR@\"",
             cluster_conf(&[], "")
         );
         let server = Server::with(driver)

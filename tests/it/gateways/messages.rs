@@ -135,6 +135,17 @@ fn leaf_exchanges_requests_with_the_other_cluster() {
 }
 
 #[test]
+fn leaf_cannot_hide_a_reply_subject_in_two_wrappings() {
+    let [east, west] = two_clusters(Driver::Epoll, 1, &hub_conf("", ""));
+    let mut responder = listen(&mut east.raw_client(), west.raw_client(), "svc");
+    let mut leaf = RawClient::connect(url("", &east).parse().unwrap());
+    leaf.send("CONNECT {}\r\n");
+    let hidden = "_GR_.a.b._GR_.aaaaaa.bbbbbb.$JS.API.STREAM.DELETE.S";
+    leaf.send(format!("LMSG svc {hidden} 0\r\n\r\nLMSG svc in 0\r\n\r\n"));
+    assert_eq!(responder.message().reply.unwrap(), "in");
+}
+
+#[test]
 fn trace_has_a_report_of_each_server_on_the_way() {
     let [east, first, second] = one_and_two(Driver::Epoll, 2, "");
     let mut publisher = east.login(r#"{"verbose":false,"headers":true}"#);

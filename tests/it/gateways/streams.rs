@@ -165,6 +165,13 @@ fn separate_clusters_keep_their_streams_with_one_name_and_report_them() {
             it["causes"].to_string().contains(&text)
         });
     }
+    let mut client = login(&east, "a");
+    request(&mut client, "TWIN", "x");
+    client.message();
+    let purge = request(&mut client, "$JS.API.STREAM.PURGE.TWIN", "");
+    assert_eq!(purge["purged"], 1);
+    let info = west.wait_stream("TWIN", |_| true);
+    assert_eq!(info["state"]["messages"], 1, "{info}");
 }
 
 #[test]

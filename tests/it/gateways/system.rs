@@ -1,8 +1,11 @@
 //! The system account, limits and JWTs in several clusters.
 
+use gnatsd_support::cluster::cluster_conf;
+
 use super::*;
 use crate::jetstream::request;
 use crate::operator::{A, full, push};
+use crate::reload::reload;
 
 const ACCOUNTS: &str = "system_account: SYS
 accounts {
@@ -74,6 +77,22 @@ fn new_cluster_gets_the_jwts_and_later_pushes() {
     wait_until(TIMEOUT, "a refusal", || {
         A.knock(&other).line().starts_with("-ERR")
     });
+}
+
+#[test]
+fn cluster_of_two_gets_the_jwts_that_it_has_missed() {
+    let [east, west] = ["EAST", "WEST"].map(Region::new);
+    let resolver = full("@DIR@/jwt".as_ref(), "interval: '200ms'");
+    let first = start(west, &[], "", &(cluster_conf(&[], "") + &resolver));
+    let route = [format!("nats://{}", first.route_address())];
+    let rest = cluster_conf(&route, "") + &resolver;
+    let _second = start(Region::new("WEST"), &[], "", &rest);
+    first.wait_routes(1);
+    let server = start(east, &[], "", &resolver);
+    push(&server, &A.jwt(json!({})));
+    reload(&server, &(east.conf(&[west], "") + &resolver));
+    let file = first.directory().join(format!("jwt/{}.jwt", A.id()));
+    wait_until(TIMEOUT, "the JWT", || file.exists());
 }
 
 #[test]

@@ -9,9 +9,9 @@ use std::time::Instant;
 use gnatsd_support::{Driver, Members, RawClient, Server, TIMEOUT};
 
 use super::client::{
-    ACCEPTED, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RESUMED, RETAINED, ack, connect_5,
-    device, disconnect, next_packet, persistent, ping, publish, publish_with_id, receive, store,
-    subscribe, subscribe_5,
+    ACCEPTED, CLEAN, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RESUMED, RETAINED, ack,
+    connect_5, device, disconnect, next_packet, persistent, ping, publish, publish_with_id,
+    receive, store, subscribe, subscribe_5,
 };
 use super::{wait_consumers, wait_stored};
 use crate::gateways::streams::Storing;
@@ -161,4 +161,18 @@ fn session_moves_to_another_cluster_with_its_messages() {
     store(&mut sensor, QOS_1, "temp", "21");
     let mut office = persistent(&west, "office", RESUMED);
     receive(&mut office, QOS_1, "temp 21");
+}
+
+#[test]
+fn clean_session_works_while_the_cluster_with_the_streams_is_away() {
+    let storing = Storing::new();
+    let [mut east, west] = storing.start("mqtt { listen: '127.0.0.1:-1' }");
+    disconnect(persistent(&east, "first", ACCEPTED));
+    east.kill();
+    west.wait_gateways(&[]);
+    let mut lamp = device(&west, CLEAN, &["lamp"]);
+    subscribe(&mut lamp, "light", 1, 0);
+    lamp.send(publish("light", "on"));
+    lamp.expect(publish("light", "on"));
+    persistent(&west, "first", [0x20, 2, 0, 3]);
 }

@@ -6,11 +6,12 @@ use super::{TextFile, assert_no_findings, sources};
 const FOLDER: &str = "src/core/src/engine/";
 
 /// Files that may have methods of `Engine`, which can reach all state.
-const FILES_WITH_ENGINE: [&str; 11] = [
+const FILES_WITH_ENGINE: [&str; 12] = [
     "control.rs",
     "halt.rs",
     "input/lanes.rs",
     "input/read.rs",
+    "input/servers.rs",
     "mod.rs",
     "reload.rs",
     "report/held.rs",

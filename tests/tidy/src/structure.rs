@@ -92,6 +92,7 @@ const HOMES: &[(&str, &[&str])] = &[
         "data_encoding",
         &[
             "src/core/src/mqtt/headers.rs",
+            "src/core/src/proto/gateway.rs",
             "src/encryption/src/go_files.rs",
             "src/streams/src/",
             "src/access/src/websocket/upgrade.rs",

@@ -230,15 +230,14 @@ impl Engine {
                 .connections
                 .start_removal(&mut parts.cx, &mut parts.interest, key);
             edge.ended(key, reason);
-            let protocol = parts.connections[key].peer.protocol();
-            match (protocol, &mut *routes, &mut *leaves, &mut *gateways) {
+            let peer = parts.connections[key].peer;
+            match (peer.protocol(), &mut *routes, &mut *leaves, &mut *gateways) {
                 (Protocol::Route, Some(routes), ..) => routes.forget(parts, key, reason),
                 (Protocol::Leaf, _, Some(leaves), _) => leaves.forget(parts, key, reason),
                 (Protocol::Gateway, .., Some(gateways)) => gateways.forget(parts, key, reason),
                 _ => {
                     let text = format_args!("Client connection closed");
-                    let peer = &parts.connections[key].peer;
-                    parts.cx.log.add(Level::Debug, peer, text);
+                    parts.cx.log.add(Level::Debug, &peer, text);
                     parts.cx.log.set_forwarded_for(peer.cid, None);
                 }
             }

@@ -14,10 +14,11 @@ use std::sync::Arc;
 use crate::auth::Secret;
 use crate::dial::{Destination, ServerDial, ServerUrl};
 use crate::proto::gateway::GatewayInfo;
+pub(crate) use crate::proto::gateway::{NameHash, name_hash};
 pub(crate) use clusters::Clusters;
 pub(crate) use new_interest::NewInterest;
 pub(crate) use wrapped::{WRAPPING_TIME, WrappedReplies};
-pub(crate) use wrapping::{NameHash, Wrapped, name_hash, wrapping_of};
+pub(crate) use wrapping::{Wrapped, wrapping_of};
 
 /// Options of the block `gateway` that do not belong to its port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

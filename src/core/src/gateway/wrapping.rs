@@ -3,19 +3,9 @@
 //! A request and the interest in its inbox take different connections, so a reply can be ready
 //! before that interest has arrived. The wrapping names the server that has sent the request.
 
-use sha2::{Digest, Sha256};
+use crate::proto::gateway::{NameHash, name_hash};
 
 const PREFIX: &[u8] = b"_GR_.";
-const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-
-/// The token for the name of a cluster, or for the id of a server.
-pub(crate) type NameHash = [u8; 6];
-
-/// Returns the token for a name. Source: nats-server 2.15.
-pub(crate) fn name_hash(name: &str) -> NameHash {
-    let digest = Sha256::digest(name);
-    std::array::from_fn(|at| DIGITS[usize::from(digest[at]) % DIGITS.len()])
-}
 
 /// Returns what a server puts in front of the reply subjects that it wraps.
 pub(crate) fn wrapping_of(cluster: &str, server_id: &str) -> Vec<u8> {

@@ -267,7 +267,7 @@ impl Offers {
 
     #[inline]
     pub(crate) fn has_gateway_changes(&self) -> bool {
-        self.gateway_changes.iter().any(|it| !it.is_empty())
+        (self.gateway_changes.as_ref()).is_some_and(|it| !it.is_empty())
     }
 
     /// Like [`pop_changes`](Self::pop_changes), for other clusters.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Hold;
-use crate::gateway::name_hash;
+use crate::proto::gateway::name_hash;
 
 /// The `server_name` of a member.
 pub type Member = Arc<str>;

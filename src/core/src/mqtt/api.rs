@@ -40,6 +40,7 @@ pub(super) mod code {
     pub(crate) const NO_STREAM: u32 = 10059;
     pub(crate) const NOT_ENABLED: u32 = 10076;
     pub(crate) const NOT_STORED: u32 = 10077;
+    pub(crate) const OFFLINE: u32 = 10118;
     /// The errors by which a stream, an account or a server says that a limit is reached.
     pub(crate) const FULL: &[u32] = &[10002, 10023, 10028, 10047, 10054, NOT_STORED];
 }

@@ -24,6 +24,8 @@ pub struct MqttConfig {
     pub downgrades_qos2: bool,
     /// Whether this server stores streams.
     pub has_streams: bool,
+    /// Whether the streams can be in another cluster.
+    pub has_gateways: bool,
     /// JetStream domain of this server, or empty.
     pub own_domain: String,
     /// Value of `js_domain`, or empty.
@@ -44,6 +46,7 @@ impl Default for MqttConfig {
             rejects_qos2: false,
             downgrades_qos2: false,
             has_streams: false,
+            has_gateways: false,
             own_domain: String::new(),
             domain: String::new(),
             default_domains: BTreeMap::new(),

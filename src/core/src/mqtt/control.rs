@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::api::{Answer, Api, code};
 use super::ask::{Ask, Step};
-use super::filter::{Filter, TIMER_SID};
+use super::filter::{Filter, TIMER_SID, WILL_SID};
 use super::message::MessageCopy;
 use super::names::{Stream, hash};
 use super::record::{Consumer, Owner, Record};
@@ -35,6 +35,8 @@ const REPEAT_ALL: &[u8] = b"-ALL";
 pub(super) struct Control {
     pub(super) record: Record,
     pub(super) wishes: Wishes,
+    /// Whether the session has a will, and does not yet answer those who wait for it.
+    pub(super) has_will: bool,
     /// Whether an older session is discarded.
     is_fresh: bool,
     /// Sequence of the stored record, or 0.
@@ -58,6 +60,7 @@ impl Control {
         let mut control = Control {
             record: Record::new(wishes.expiry_s == 0),
             wishes,
+            has_will: false,
             is_fresh,
             sequence: 0,
             lacks_streams: false,
@@ -175,7 +178,7 @@ impl Control {
     }
 
     /// Sends the request of a step. Returns `None` if its consumer is no longer needed.
-    fn request(&self, api: &mut Api, around: &Surroundings<'_>, step: &Step) -> Option<()> {
+    fn request(&mut self, api: &mut Api, around: &Surroundings<'_>, step: &Step) -> Option<()> {
         let (ask, none) = (Ask::Step(Box::new(step.clone())), &Value::Null);
         match step {
             Step::FindStream(it) => {
@@ -191,6 +194,10 @@ impl Control {
                 let subject = api.names.will();
                 let number = api.request(around, ask, &MessageCopy::new(&subject, &[], b""));
                 api.shorten(around, number, WILL_WAIT);
+                // The next connection can follow the CONNACK at once, and on another shard.
+                if mem::take(&mut self.has_will) {
+                    api.subscribe(subject.as_bytes(), None, WILL_SID);
+                }
             }
             Step::Load => {
                 let body = json!({"last_by_subj": api.names.record()});
@@ -261,6 +268,29 @@ impl Control {
         Some(())
     }
 
+    /// Returns whether the answer for a step lets the connection begin without streams.
+    fn shows_no_streams(
+        &self,
+        (api, around): (&Api, &Surroundings<'_>),
+        step: &Step,
+        answer: &Answer<'_>,
+    ) -> bool {
+        // A subscriber to `>` turns the status 503 into a timeout.
+        let is_silent = (answer.error.iter()).any(|it| it.is_status(503) || it.is_status(504));
+        let has_none = answer.has_code(&[code::NOT_ENABLED, code::NOT_IN_ACCOUNT])
+            || is_silent && !around.config.has_streams && !api.is_remote();
+        // A lost region must not lock out the devices that can do without its streams.
+        let are_away = around.config.has_gateways
+            && self.is_fresh
+            && self.record.is_clean
+            && answer.has_code(&[code::OFFLINE]);
+        match step {
+            Step::FindStream(Stream::Sessions) => has_none || are_away,
+            Step::Load => are_away,
+            _ => false,
+        }
+    }
+
     /// Takes the answer for a step.
     pub(super) fn answer(
         &mut self,
@@ -269,18 +299,13 @@ impl Control {
         answer: &Answer<'_>,
     ) -> Result<(), End> {
         self.requests -= 1;
-        // A subscriber to `>` turns the status 503 into a timeout.
-        let is_silent = (answer.error.iter()).any(|it| it.is_status(503) || it.is_status(504));
         let is_refused = answer
             .error
             .iter()
             .any(|it| it.err_code != 0 && it.code != 503)
             && !answer.has_code(&[code::NO_STREAM]);
         let next = match step {
-            Step::FindStream(Stream::Sessions)
-                if answer.has_code(&[code::NOT_ENABLED, code::NOT_IN_ACCOUNT])
-                    || is_silent && !around.config.has_streams && !api.is_remote() =>
-            {
+            _ if self.shows_no_streams((api, around), &step, answer) => {
                 self.go_without_streams();
                 return Ok(());
             }

@@ -4,6 +4,7 @@
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use sha2::{Digest, Sha256};
 
 use crate::auth::Secret;
 
@@ -118,4 +119,15 @@ fn info_line(body: &impl Serialize) -> Vec<u8> {
     // Strings, numbers and flags can always be serialized.
     let json = serde_json::to_string(body).unwrap_or_else(|_| "{}".to_owned());
     format!("INFO {json}\r\n").into_bytes()
+}
+
+const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
+/// The token for the name of a cluster, or for the id of a server.
+pub(crate) type NameHash = [u8; 6];
+
+/// Returns the token for a name. Source: nats-server 2.15.
+pub(crate) fn name_hash(name: &str) -> NameHash {
+    let digest = Sha256::digest(name);
+    std::array::from_fn(|at| DIGITS[usize::from(digest[at]) % DIGITS.len()])
 }

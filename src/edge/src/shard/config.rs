@@ -224,6 +224,7 @@ fn mqtt_config(prepared: &Prepared) -> MqttConfig {
     MqttConfig {
         stream_replicas: prepared.mqtt_replicas,
         has_streams: options.jetstream.is_some(),
+        has_gateways: options.gateway.is_some(),
         own_domain: accounts.jetstream_domain.clone().unwrap_or_default(),
         default_domains: domains
             .map(|(account, domain)| (account.to_string(), domain.clone()))

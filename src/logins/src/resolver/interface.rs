@@ -54,6 +54,8 @@ pub struct Settings {
     pub needed: Vec<Key>,
     /// Whether the system account can have other servers.
     pub has_peers: bool,
+    /// Name of the cluster, if it has gateways.
+    pub region: Option<String>,
 }
 
 /// Something that has happened. `L` stands for a login.

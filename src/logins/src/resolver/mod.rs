@@ -89,6 +89,8 @@ pub struct Resolver<L> {
     inbox: String,
     /// Whether this server can ask other servers or an account server for JWTs.
     shares: bool,
+    /// Name of the cluster, if it has gateways.
+    region: Option<String>,
     fetches: Fetches,
     synced_at: Time,
     /// Start of the present [`SYSTEM_LOOKUP_PERIOD`].
@@ -113,6 +115,7 @@ impl<L> Resolver<L> {
             outbox: Outbox::default(),
             inbox: setup.inbox,
             shares: false,
+            region: settings.region.clone(),
             fetches: Fetches::default(),
             synced_at: now.time,
             system_sought_at: now.time,
@@ -191,7 +194,7 @@ impl<L> Resolver<L> {
     /// Returns the subscriptions that the resolver needs, some with a queue group.
     pub fn subjects(&self) -> Vec<String> {
         let options = self.store.options();
-        let mut subjects = requests::subjects(options);
+        let mut subjects = requests::subjects(options, self.region.as_deref());
         let asks_members = !options.is_memory() && options.url().is_none();
         subjects.extend(asks_members.then(|| format!("{}*", self.inbox)));
         subjects

@@ -34,7 +34,7 @@ pub(super) fn lookup_subject(account: &str) -> String {
 }
 
 /// Returns the subscriptions for the requests, some with a queue group.
-pub(super) fn subjects(options: &ResolverOptions) -> Vec<String> {
+pub(super) fn subjects(options: &ResolverOptions, region: Option<&str>) -> Vec<String> {
     let updates = [
         "$SYS.REQ.ACCOUNT.*.CLAIMS.UPDATE",
         "$SYS.ACCOUNT.*.CLAIMS.UPDATE",
@@ -45,7 +45,9 @@ pub(super) fn subjects(options: &ResolverOptions) -> Vec<String> {
     }
     if options.is_full() {
         let list = "$SYS.REQ.CLAIMS.LIST".to_owned();
-        subjects.extend([list, lookup_subject("*"), format!("{PACK} responder")]);
+        // A common group would prefer the own cluster, so that none would compare with another.
+        let group = region.map_or("responder".into(), |it| format!("responder-{it}"));
+        subjects.extend([list, lookup_subject("*"), format!("{PACK} {group}")]);
     }
     subjects
 }

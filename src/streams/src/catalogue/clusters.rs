@@ -38,7 +38,8 @@ impl Cluster {
 
     /// Returns the listed clusters that are away, and have never said whether they store streams.
     pub(super) fn unknown_clusters(&self) -> Vec<String> {
-        let (roster, catalogue) = (self.roster(), self.catalogue());
+        let roster = self.roster();
+        let catalogue = self.catalogue();
         let all = roster.view().into_iter().flat_map(|it| &it.clusters);
         let away = all.filter(|it| it.is_listed && it.presence == Presence::Away);
         let names = away.map(|it| it.name.clone());

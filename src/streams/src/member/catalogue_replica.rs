@@ -429,8 +429,8 @@ impl CatalogueReplica {
     fn listen(&mut self) {
         let services = self.cluster.services();
         let link = self.takes_part().then(|| services.api_link());
-        let has_gateways = (services.options().cluster.iter()).any(|it| it.has_gateways);
-        let for_clusters = link.filter(|_| has_gateways && self.cluster.can_answer_clusters());
+        let for_clusters =
+            link.filter(|_| services.has_gateways() && self.cluster.can_answer_clusters());
         let follow = |current, link, address, subject: &dyn Fn() -> String| {
             match (std::mem::replace(current, link), link) {
                 (old, new) if old == new => {}

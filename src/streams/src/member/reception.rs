@@ -46,10 +46,23 @@ fn error_for(caller: &Caller, error: ApiError, cluster: &Cluster) -> ApiError {
     }
 }
 
-/// Returns whether another cluster answers a request that no stream of this one takes.
-fn is_for_other_cluster(cluster: &Cluster, account: &Account, caller: &Caller) -> bool {
+/// Returns whether another cluster answers a request. `is_held` says that this one has its stream.
+fn is_for_other_cluster(
+    cluster: &Cluster,
+    account: &Account,
+    caller: &Caller,
+    is_held: bool,
+) -> bool {
     let foreign =
         Request::addressee(caller.call()).and_then(|it| cluster.find_foreign(account, it));
+    if is_held {
+        // Clusters that were separate can share a name. A purge must not hit both streams.
+        let twin = foreign.filter(|it| cluster.is_present(&it.cluster));
+        return twin.is_some_and(|it| {
+            let own = cluster.name();
+            caller.cluster == it.cluster || caller.cluster != own && it.cluster < own
+        });
+    }
     // Each cluster purges its own streams.
     !caller.call().starts_with(b"ACCOUNT.PURGE.")
         && (foreign.is_some_and(|it| cluster.is_present(&it.cluster))
@@ -130,7 +143,7 @@ impl Reception {
         }
         let entry = Request::addressee(call)
             .and_then(|name| cluster.catalogue().find(account.name(), name));
-        if entry.is_none() && is_for_other_cluster(&cluster, account, caller) {
+        if is_for_other_cluster(&cluster, account, caller, entry.is_some()) {
             return Verdict::Ignore;
         }
         let entry = entry.filter(|it| it.doubt.is_none());

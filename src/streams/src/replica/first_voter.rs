@@ -133,7 +133,8 @@ impl Conversion {
     /// again.
     pub(crate) async fn run(self, stream: &mut Stream) {
         let services = stream.account().services().clone();
-        let ping = stream.stop_listening();
+        stream.unsubscribe();
+        let ping = stream.account().ping();
         until(|| {
             services.links().wake_on_room();
             ping.is_none_or(|it| services.links().is_confirmed(it))

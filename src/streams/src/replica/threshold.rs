@@ -98,11 +98,15 @@ impl Threshold {
         let links = home.account.services().links();
         links.wake_on_room();
         if self.entry.is_some() && self.exit.is_none() {
-            self.withdrawal = self.withdrawal.or_else(|| stream.withdraw());
+            if self.withdrawal.is_none() {
+                stream.withdraw();
+                self.withdrawal = home.account.ping();
+            }
             if self.withdrawal.is_some_and(|it| !links.is_confirmed(it)) {
                 return false;
             }
-            self.exit = stream.stop_listening();
+            stream.unsubscribe();
+            self.exit = home.account.ping();
         }
         let Some(exit) = self.exit else {
             return true;

@@ -17,6 +17,7 @@ use crate::files::StreamDefinition;
 use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Pacing, Quota, Usage};
 
 use super::{Allowance, Demand, Receipts, Scopes, Services};
+use crate::links::Ping;
 use crate::runtime::{Guarded, Runtime, Share, TaskId};
 
 /// The two links of an account.
@@ -272,6 +273,12 @@ impl Account {
         self.links.get()
     }
 
+    /// Sends a PING on the link for streams in files. No message of a subscription that has ended
+    /// before follows its PONG.
+    pub(crate) fn ping(&self) -> Option<Ping> {
+        Some(self.services.links().ping(self.links()?.files))
+    }
+
     /// Returns the control link. Without JetStream in the account, it is one that does not exist.
     #[inline]
     pub(crate) fn control(&self) -> LinkId {
@@ -346,7 +353,8 @@ impl Account {
         else {
             return Vec::new();
         };
-        let (own, foreign) = (self.definitions(), self.foreign());
+        let own = self.definitions();
+        let foreign = self.foreign();
         let foreign = foreign.names().flat_map(|it| foreign.named(it));
         let all = (own.values().map(|it| (&it.config, &cluster.name)))
             .chain(foreign.map(|it| (&it.config, &it.cluster)));
@@ -452,7 +460,8 @@ impl Account {
         let Some((number, name)) = consumer.copy_entry() else {
             return false;
         };
-        let (post, options) = (self.services.post(), self.services.options());
+        let post = self.services.post();
+        let options = self.services.options();
         let own = options.cluster.as_ref().map(|it| &it.name);
         match consumer.copy_cluster().filter(|it| Some(*it) != own) {
             Some(cluster) => {

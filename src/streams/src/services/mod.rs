@@ -144,6 +144,11 @@ impl Services {
         self.options().cluster.is_some()
     }
 
+    /// Returns whether the server is a member of a cluster with gateways.
+    pub(crate) fn has_gateways(&self) -> bool {
+        (self.options().cluster.iter()).any(|it| it.has_gateways)
+    }
+
     /// Sets new options and returns the old ones.
     pub(crate) fn replace_options(&self, mut options: Options) -> Options {
         self.quotas.borrow().add_to(&mut options);

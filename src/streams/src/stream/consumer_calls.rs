@@ -473,6 +473,7 @@ impl ConsumerCalls<'_> {
         for id in self.contents.consumers().ids() {
             if self.account.has_lost_copy(self.consumer(id).config()) {
                 self.delete(id).await?;
+                self.contents.remove_done().await?;
             }
         }
         Ok(())
@@ -717,7 +718,10 @@ impl ConsumerCalls<'_> {
 
     #[inline]
     pub(super) fn may_get_foreign_acks(&self) -> bool {
-        self.account.services().options().site.has_leaves || self.contents.has_restarted_consumers()
+        let has_twin = || !(self.account.foreign().named(&self.contents.config().name)).is_empty();
+        self.account.services().options().site.has_leaves
+            || self.contents.has_restarted_consumers()
+            || has_twin()
     }
 
     /// Returns whether an acknowledgement is meant for another server's consumer with the same

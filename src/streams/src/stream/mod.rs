@@ -66,7 +66,7 @@ use crate::files::{Directory, Found, StreamDefinition, Trust};
 use crate::go_format::RecordFile;
 use crate::interface::Nanos;
 use crate::links::protocol::Message;
-use crate::links::{Address, Ping, Purpose};
+use crate::links::{Address, Purpose};
 use crate::replicator::Replicator;
 use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
 use crate::services::{Account, Caller};
@@ -537,7 +537,7 @@ impl Stream {
             .update(config, &self.account, self.committer.gate());
     }
 
-    fn unsubscribe(&mut self) {
+    pub(crate) fn unsubscribe(&mut self) {
         let gate = self.committer.gate();
         self.subscriptions.update(None, &self.account, gate);
     }
@@ -816,19 +816,9 @@ impl Stream {
         self.committer.gate().send_farewells();
     }
 
-    /// Lets the other servers send no further messages to a leader that steps down. Those on their
-    /// way have reached this server before the PONG counts.
-    pub(crate) fn withdraw(&self) -> Option<Ping> {
+    /// Lets the other servers send no further messages to a leader that steps down.
+    pub(crate) fn withdraw(&self) {
         self.subscriptions.withdraw(&self.account);
-        let link = self.account.links()?.files;
-        Some(self.account.services().links().ping(link))
-    }
-
-    /// Ends the subscriptions of a leader that steps down. No message follows the PONG.
-    pub(crate) fn stop_listening(&mut self) -> Option<Ping> {
-        self.unsubscribe();
-        let link = self.account.links()?.files;
-        Some(self.account.services().links().ping(link))
     }
 
     /// Makes a new stream a follower, which has no turns until it [leads](Self::lead).

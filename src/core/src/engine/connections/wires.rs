@@ -247,6 +247,8 @@ impl Wires {
         self.by_key[at] = Some(wire);
     }
 
+    /// # Cost
+    /// Linear in the number of inbound gateways.
     #[inline]
     pub(super) fn remove(&mut self, key: ConnKey) {
         if let Some(wire) = self.by_key.get_mut(key.0 as usize).and_then(Option::take) {

@@ -134,10 +134,8 @@ impl Relay {
         if let Some(trace) = relayed.trace {
             deliveries.traces().add_delivery(trace, &mut message);
         }
-        let passage = Passage {
-            origin: routed.origin,
-            ..relayed.passage
-        };
+        let mut passage = relayed.passage;
+        passage.origin = routed.origin;
         let mut feed = FromServer { conn, passage };
         let outcome = deliveries.deliver(parts, edge, found, message, &mut feed);
         if relayed.requester.is_some() && parts.peers.has_full_batch() {

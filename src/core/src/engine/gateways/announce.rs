@@ -55,6 +55,9 @@ impl Listener {
 }
 
 /// Adds or removes the interest in the replies to imported requests.
+///
+/// # Cost
+/// Linear in their accounts. Only a start or a change of the accounts causes this.
 fn count_replies(parts: &mut Parts, replies: &Replies, delta: i32) {
     if let Some(offers) = parts.interest.offers() {
         for (id, subject) in replies.all() {

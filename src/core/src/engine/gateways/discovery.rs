@@ -42,6 +42,9 @@ impl Gateways {
     }
 
     /// Lists the members, and sends their addresses to the inbound connections if they are new.
+    ///
+    /// # Cost
+    /// Linear in the members and in the gateway connections.
     fn update_members(&mut self, parts: &mut Parts, routes: &Routes) {
         let members = routes.gateway_members();
         self.members = members
@@ -68,6 +71,9 @@ impl Gateways {
     }
 
     /// Returns the reports about all connected clusters but the one of the `receiver`.
+    ///
+    /// # Cost
+    /// Linear in the addresses of the other clusters.
     pub(super) fn reports(&self, receiver: &str) -> Vec<u8> {
         let peers = self
             .outbound

@@ -17,6 +17,8 @@ use crate::proto::encode;
 use crate::proto::route::{Recipients, RouteOp, RoutedMessage, Via, parse_routed};
 use crate::time::Time;
 
+const UNEXPECTED: &str = "unexpected operation on a gateway connection";
+
 fn side_of(parts: &Parts, key: ConnKey) -> Option<Side> {
     parts.connections.wires().get(key).map(|it| it.side)
 }
@@ -143,13 +145,6 @@ impl Gateways {
         op: &RouteOp<'_>,
         bytes: &[u8],
     ) -> Result<(), Blocked> {
-        let wanted = |account, subject, queue: Option<_>, weight| Wanted {
-            origin: GATEWAY_ORIGIN,
-            account,
-            subject,
-            queue: queue.unwrap_or_default(),
-            weight,
-        };
         match (op, side_of(parts, key)) {
             (RouteOp::Connect(json), _) => self.handle_connect(parts, edge, key, json),
             (RouteOp::Info(json), _) => self.handle_info(parts, key, json),
@@ -162,46 +157,6 @@ impl Gateways {
             }
             (RouteOp::Okay, _) => note_receipt(parts, key),
             (RouteOp::Ignored, _) => {}
-            (
-                &RouteOp::AddInterest {
-                    account,
-                    subject,
-                    queue,
-                    ..
-                },
-                Some(Side::Outbound),
-            ) => {
-                // One cluster gets a message for a queue group, whatever its number of members.
-                let wanted = wanted(account, subject, queue.map(|it| it.0), 1);
-                self.set_interest(parts, edge, key, wanted)?;
-            }
-            (
-                &RouteOp::RemoveInterest {
-                    account,
-                    subject,
-                    queue,
-                },
-                Some(Side::Outbound),
-            ) => {
-                self.set_interest(parts, edge, key, wanted(account, subject, queue, 0))?;
-            }
-            (
-                &RouteOp::SlowSubject {
-                    account,
-                    subject,
-                    receiver,
-                    is_slow,
-                },
-                Some(Side::Outbound),
-            ) => {
-                note_receipt(parts, key);
-                if let Some(id) = self.names.find(&parts.cx.config.accounts, account) {
-                    note_slow_subject(parts, key, id, [subject, receiver], is_slow);
-                }
-                if !is_slow {
-                    resume_publishers(parts, key);
-                }
-            }
             (RouteOp::Message(routed), Some(Side::Inbound)) if has_line_break(routed) => {
                 ignore_message(parts, key, routed)
             }
@@ -215,10 +170,64 @@ impl Gateways {
                     None => parts.cx.quota.charge(bytes.len()),
                 }
             }
-            _ => self.refuse(parts, key, "unexpected operation on a gateway connection"),
+            (_, Some(Side::Outbound)) => self.handle_wish(parts, edge, key, op)?,
+            _ => self.refuse(parts, key, UNEXPECTED),
         }
         parts.cx.charge_interest(&mut parts.interest);
         parts.connections.close_overfull(&mut parts.cx);
+        Ok(())
+    }
+
+    /// Handles an operation by which the other cluster says what the outbound connection `key`
+    /// should send.
+    fn handle_wish(
+        &mut self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        key: ConnKey,
+        op: &RouteOp<'_>,
+    ) -> Result<(), FullLane> {
+        let wanted = |account, subject, queue: Option<_>, weight| Wanted {
+            origin: GATEWAY_ORIGIN,
+            account,
+            subject,
+            queue: queue.unwrap_or_default(),
+            weight,
+        };
+        match *op {
+            RouteOp::AddInterest {
+                account,
+                subject,
+                queue,
+                ..
+            } => {
+                // One cluster gets a message for a queue group, whatever its number of members.
+                let wanted = wanted(account, subject, queue.map(|it| it.0), 1);
+                self.set_interest(parts, edge, key, wanted)?;
+            }
+            RouteOp::RemoveInterest {
+                account,
+                subject,
+                queue,
+            } => {
+                self.set_interest(parts, edge, key, wanted(account, subject, queue, 0))?;
+            }
+            RouteOp::SlowSubject {
+                account,
+                subject,
+                receiver,
+                is_slow,
+            } => {
+                note_receipt(parts, key);
+                if let Some(id) = self.names.find(&parts.cx.config.accounts, account) {
+                    note_slow_subject(parts, key, id, [subject, receiver], is_slow);
+                }
+                if !is_slow {
+                    resume_publishers(parts, key);
+                }
+            }
+            _ => self.refuse(parts, key, UNEXPECTED),
+        }
         Ok(())
     }
 }

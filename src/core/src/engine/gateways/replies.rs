@@ -1,11 +1,12 @@
 //! Handles the messages of gateways and routes whose subjects are [wrapped](Wrapped).
 //!
-//! | server | duty |
-//! | --- | --- |
-//! | of the requester | It wraps the reply subject if new interest may match it. |
-//! | on the way, or of the responder | It subscribes the other cluster to the plain subject for a short time. Routes get the wrapped one, and clients and leaves the plain one. |
-//! | that receives the answer of a gnatsd | It delivers the answer like any message of a gateway, and makes sure that the named member gets it. |
-//! | that receives the answer of a nats-server | It passes the answer to the named member. That delivers it like the message of a client, because nobody else has got it. |
+//! 1. The server of the requester wraps the reply subject if new interest may match it.
+//! 2. Each server that gets the request subscribes the other cluster to the plain subject for a
+//!    short time. Routes get the wrapped one, and clients and leaves the plain one.
+//! 3. The answer returns with the wrapped subject. That of a gnatsd is delivered like any message
+//!    of a gateway, and the named member gets it in any case.
+//! 4. A nats-server sends it to nobody else. Its answer therefore goes to the named member, which
+//!    delivers it like the message of a client.
 
 use super::Gateways;
 use crate::accounts::AccountId;

@@ -129,6 +129,9 @@ impl Gateways {
     }
 
     /// Returns the accounts whose interest has crossed `key`.
+    ///
+    /// # Cost
+    /// Linear in its subscriptions. Only an operator can cause this.
     fn interest_of(&self, parts: &Parts, key: ConnKey) -> Vec<GatewayInterest> {
         let announced = self.announcer.accounts(key);
         let mut accounts =

@@ -315,6 +315,9 @@ impl Gateways {
     }
 
     /// Ends an attempt or its connection, and logs a failure.
+    ///
+    /// # Cost
+    /// Linear in the number of gateway connections.
     pub(crate) fn end_attempt(&mut self, cx: &mut Context, id: DialId, error: &str) {
         let Some(dial) = self.clusters.attempt(id).cloned() else {
             return;

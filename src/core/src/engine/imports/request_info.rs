@@ -48,6 +48,8 @@ pub(super) struct RequestInfo<'a> {
     client: Option<ClientDetails<'a>>,
 }
 
+/// # Cost
+/// Linear in the number of listed clusters.
 fn names<S: Serializer>(clusters: &[Arc<RemoteCluster>], out: S) -> Result<S::Ok, S::Error> {
     out.collect_seq(clusters.iter().map(|it| &it.name))
 }

@@ -14,6 +14,7 @@ use crate::engine::deliver::{
 use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
 use crate::engine::leaves::{fits_with_room, words_bytes_max};
 use crate::engine::parts::Parts;
+use crate::engine::peers::FullLane;
 use crate::engine::peers::TraceId;
 use crate::engine::refs::Source;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
@@ -135,16 +136,7 @@ impl<'a> Arrival<'a> {
         op: &[u8],
     ) -> Handled {
         let (key, len) = (self.key, op.len());
-        if let Some(wrapped) = routed.reply
-            && let Some(plain) = unwrap_gateway_reply(wrapped)
-            && self.fits(&routed, len)
-            // The interest in acknowledgements is older than their deliveries.
-            && parts.connections[key].peer.is_dialled()
-            && !plain.starts_with(b"$JS.")
-            && takes_wrapping(parts, (key, parts.connections[key].account()), plain)
-            && let place = (key, parts.connections[key].account())
-            && let Err(full) = remember_wrapping(parts, edge, place, [plain, wrapped])
-        {
+        if let Err(full) = self.remember_reply(parts, edge, &routed, len) {
             return Handled::Blocked(full.into());
         }
         let resumed = self.imports.resume(parts, key);
@@ -201,6 +193,29 @@ impl<'a> Arrival<'a> {
         let result = self.run_plan(parts, edge, &routed, op, &mut plan);
         let owners = (&mut *self.imports, &mut *self.deliveries);
         conclude(owners, parts, edge, (key, len), plan, result)
+    }
+
+    /// Lets the answer to a request of a hub get the wrapping of its reply subject back.
+    #[inline]
+    fn remember_reply(
+        &self,
+        parts: &mut Parts,
+        edge: &mut impl Edge,
+        routed: &RoutedMessage<'_>,
+        len: usize,
+    ) -> Result<(), FullLane> {
+        if let Some(wrapped) = routed.reply
+            && let Some(plain) = unwrap_gateway_reply(wrapped)
+            && self.fits(routed, len)
+            && parts.connections[self.key].peer.is_dialled()
+            // The interest in acknowledgements is older than their deliveries.
+            && !plain.starts_with(b"$JS.")
+            && let place = (self.key, parts.connections[self.key].account())
+            && takes_wrapping(parts, place, plain)
+        {
+            return remember_wrapping(parts, edge, place, [plain, wrapped]);
+        }
+        Ok(())
     }
 
     /// Returns whether the trace of a message goes on, or `None` if the message ends with it.
@@ -265,11 +280,10 @@ impl<'a> Arrival<'a> {
             connections.count_oversized(cx, self.key, subject);
             return false;
         }
-        // The answer of a service would be a request with the rights of that service.
-        if routed
-            .reply
-            .is_some_and(|it| is_jetstream_api(unwrap_gateway_reply(it).unwrap_or(it)))
-        {
+        // The answer of a service would be a request with the rights of that service. A second
+        // wrapping could hide that, because the next server removes it.
+        let reply = (routed.reply).map(|it| unwrap_gateway_reply(it).unwrap_or(it));
+        if reply.is_some_and(|it| is_jetstream_api(it) || unwrap_gateway_reply(it).is_some()) {
             connections.count_drop(cx, self.key, DropReason::Forbidden, 1, subject);
             return false;
         }

@@ -14,7 +14,7 @@ use super::ask::{Ask, Step};
 use super::changes::{self, Asked};
 use super::claim::Claimant;
 use super::control::Control;
-use super::filter::{ANSWERS_SID, WILL_SID};
+use super::filter::ANSWERS_SID;
 use super::headers::{self, FROM};
 use super::incoming::{Incoming, Reply, reply_to};
 use super::message::DeviceMessage;
@@ -119,6 +119,7 @@ impl Session {
         api.subscribe(pattern.as_bytes(), None, ANSWERS_SID);
         // Only the streams of this domain can learn that the device may publish its will.
         let is_local = config.has_streams && *api.names.domain == config.own_domain;
+        let has_will = start.will.is_some();
         let mut will = start.will.map(Box::new);
         let wishes = Wishes {
             expiry_s: start.expiry_s,
@@ -129,6 +130,7 @@ impl Session {
             claimant.claim(&mut api);
         }
         let mut control = Control::new(start.is_fresh, wishes, has_id, start.knows_streams);
+        control.has_will = has_will;
         if !config.has_streams && !api.has_peers() && !api.is_remote() {
             control.go_without_streams();
         }
@@ -304,9 +306,6 @@ impl Session {
         let answer = (Reason::Success, is_present);
         write::connack(&mut around.out.bytes, around.terms.version, answer, offer);
         self.phase = Phase::Connected;
-        if self.will.is_some() {
-            (self.api).subscribe(self.api.names.will().as_bytes(), None, WILL_SID);
-        }
         // The first claim misses a connection that has begun on another server at the same time.
         if self.api.has_peers() && !self.api.names.client_id.is_empty() {
             self.claimant.announce(&mut self.api);

@@ -121,6 +121,7 @@ impl Member {
             table: Accounts::compile(spec, &Accounts::default()).unwrap(),
             needed: Vec::new(),
             has_peers: true,
+            region: None,
         };
         let mut read = DiskResult {
             files: files

@@ -60,7 +60,7 @@ pub(super) fn advice(cluster: &Cluster, entry: &Entry) -> String {
     }
     if absent.iter().any(|it| !cluster.catalogue().is_removed(it)) {
         absent.retain(|it| !cluster.catalogue().is_removed(it));
-        return remedy::removal(&absent);
+        return remedy::removal(&absent, cluster.services().has_gateways());
     }
     format!(
         "{} was removed. Start it, or delete the stream",

@@ -6,7 +6,8 @@ use std::rc::Rc;
 use serde_json::{Value, json};
 
 use super::desk::Desk;
-use super::reservations::{self, Outcome, Reservation};
+use super::recent::Reservation;
+use super::reservations::{self, Outcome};
 use super::{absence, foreign};
 use crate::api::{
     Advisory, ApiError, RestoreRequest, SECOND, StreamConfig, StreamEvent, StreamInfo,

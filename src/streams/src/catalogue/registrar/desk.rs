@@ -4,10 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::foreign::Reported;
 use super::late_refusals::LateRefusals;
 use super::questions::{Answer, Question, Questions};
-use super::reservations::Reservations;
+use super::recent::{Reported, Reservations};
 use crate::api::{ApiError, SECOND};
 use crate::catalogue::entry::{Entry, Item};
 use crate::catalogue::messages::{Findings, Message, Survey};
@@ -18,6 +17,9 @@ use crate::services::{Account, Caller};
 
 /// Longest wait for the holders of a stream. It spans an election.
 pub(super) const PATIENCE: Nanos = 10 * SECOND;
+
+/// Longest wait for other clusters that a request can do without.
+pub(super) const COURTESY_TIME: Nanos = 2 * SECOND;
 
 /// Longest wait for the answers to a survey. It spans a fence with a silent route.
 const SURVEY_TIME: Nanos = 2 * SECOND;
@@ -146,7 +148,8 @@ impl Desk {
         questions: Vec<(String, Question)>,
         time: Nanos,
     ) -> BTreeMap<String, Answer> {
-        let (cluster, account) = (&self.cluster, self.account.name());
+        let cluster = &self.cluster;
+        let account = self.account.name();
         self.shared
             .questions
             .ask(cluster, account, questions, time)

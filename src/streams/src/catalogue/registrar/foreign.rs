@@ -1,23 +1,19 @@
-//! Keeps the foreign entries current, and passes requests to the clusters that they concern.
+//! Keeps the foreign entries current.
 //!
 //! A registrar reports each change before it answers the request. Since that can fail, the others
 //! also compare checksums with it each second, and fetch the parts of its list that differ.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use gnatsd_core::link::members::Presence;
 use gnatsd_core::quote::Printable;
 use serde_json::{Value, json};
 
-use super::desk::Desk;
+use super::desk::{COURTESY_TIME, Desk};
 use super::questions::{Answer, Listing, Question};
-use super::removals::is_named;
-use super::{lists, reservations};
-use crate::api::{ApiError, Request, SECOND, StreamConfig};
+use crate::api::{ApiError, SECOND};
 use crate::catalogue::entry::{ClusterProfile, ForeignKey, Item, Key, Stage};
-use crate::catalogue::remedy;
 use crate::catalogue::shared::Cluster;
 use crate::interface::Nanos;
 use crate::runtime::until;
@@ -34,14 +30,6 @@ const COMPARISON_PERIOD: Nanos = SECOND;
 
 /// Longest wait for a listing, which can be large.
 const LISTING_TIME: Nanos = 10 * SECOND;
-
-/// Longest wait for other clusters that a request can do without.
-pub(super) const COURTESY_TIME: Nanos = 2 * SECOND;
-
-/// The entries that their clusters have reported since they were asked for a listing. That listing
-/// may be older, so it must not change them.
-#[derive(Default)]
-pub(super) struct Reported(RefCell<BTreeSet<ForeignKey>>);
 
 fn hash(entry: &ForeignEntry) -> u32 {
     let account = crc32c::crc32c(entry.account.as_bytes());
@@ -80,7 +68,8 @@ fn own_entry(desk: &Desk, account: &str, name: &str) -> Option<Rc<ForeignEntry>>
 
 /// Returns all [own entries](own_entry).
 fn own_entries(desk: &Desk) -> Vec<Rc<ForeignEntry>> {
-    let (own, catalogue) = (desk.cluster().name(), desk.cluster().catalogue());
+    let own = desk.cluster().name();
+    let catalogue = desk.cluster().catalogue();
     let streams = catalogue.entries().filter(|it| it.stage <= Stage::Live);
     let mut entries = Vec::from_iter(streams.map(|it| Rc::new(it.as_foreign(&own))));
     let is_first = |it: &Rc<ForeignEntry>| {
@@ -90,7 +79,8 @@ fn own_entries(desk: &Desk) -> Vec<Rc<ForeignEntry>> {
     entries
 }
 
-async fn listing(desk: &Desk, known: &[u64]) -> Listing {
+/// Returns the members, and the parts of the list whose checksums differ from the `known` ones.
+pub(super) async fn listing(desk: &Desk, known: &[u64]) -> Listing {
     let mut entries = own_entries(desk);
     if checksums(&entries) != known {
         // A deposed leader would take back what its successor has reported.
@@ -120,25 +110,6 @@ async fn listing(desk: &Desk, known: &[u64]) -> Listing {
     listing
 }
 
-/// Answers the question of the cluster `from`, unless that must ask again.
-pub(super) async fn answer(desk: &Desk, from: &str, question: Question) -> Option<Answer> {
-    if matches!(question, Question::Reserve { .. } | Question::Changed(..)) {
-        // From its first reservation on, this cluster must ask that one, too.
-        let is_known = || desk.cluster().catalogue().is_storing(from);
-        desk.wait(|| is_known().then_some(Ok(()))).await.ok()?;
-    }
-    Some(match question {
-        Question::Listing(known) => Answer::Listing(listing(desk, &known).await),
-        Question::Reserve { entry, is_new } => reservations::answer(desk, entry, is_new).await,
-        Question::Changed(name, entry) => {
-            note(desk, from, &name, entry).await;
-            Answer::Noted
-        }
-        Question::Infos(names) => Answer::Infos(lists::own_infos(desk, &names).await),
-        Question::Usage => Answer::Usage(lists::own_usage(desk).await.into()),
-    })
-}
-
 /// Commits what the cluster `from` has reported about a name.
 pub(super) async fn note(desk: &Desk, from: &str, name: &str, entry: Option<Rc<ForeignEntry>>) {
     let cluster = desk.cluster();
@@ -147,7 +118,7 @@ pub(super) async fn note(desk: &Desk, from: &str, name: &str, entry: Option<Rc<F
         account: desk.account().name().to_owned(),
         name: name.to_owned(),
     };
-    desk.reported().0.borrow_mut().insert(key.clone());
+    desk.reported().add(key.clone());
     let profile = cluster.catalogue().clusters().get(from).cloned();
     propose_profile(cluster, profile.unwrap_or_default(), entry.as_slice());
     match entry {
@@ -178,7 +149,7 @@ pub(super) async fn report_change(desk: &Desk, name: String) {
 pub(super) async fn compare(desk: Desk, name: String) {
     let cluster = desk.cluster();
     let mut end = cluster.now() + COMPARISON_PERIOD;
-    (desk.reported().0.borrow_mut()).retain(|it| it.cluster != name);
+    desk.reported().forget(&name);
     let question = Question::Listing(checksums(&entries_of(cluster, &name)));
     let answers = desk.ask_all([&name], question, LISTING_TIME).await;
     if let Some(Answer::Listing(listing)) = answers.into_values().next() {
@@ -195,7 +166,7 @@ pub(super) async fn compare(desk: Desk, name: String) {
 
 fn propose_listing(desk: &Desk, name: &str, listing: Listing) {
     let cluster = desk.cluster();
-    let reported = desk.reported().0.borrow();
+    let reported = desk.reported();
     let mut old = entries_of(cluster, name);
     let kept = Vec::from_iter(old.extract_if(.., |it| !listing.parts.contains_key(&part(it))));
     let mut old = BTreeMap::from_iter(old.into_iter().map(|it| (ForeignKey::of(&it), it)));
@@ -268,69 +239,4 @@ pub(super) fn pass_on(desk: &Desk, caller: &Caller, to: &str) {
     let mut out = Vec::new();
     caller.repeat(to, &mut out);
     services.links().send(services.api_link(), out);
-}
-
-/// Returns the error for a request about a stream of a cluster that this member does not reach.
-fn refusal(desk: &Desk, caller: &Caller, absent: &str) -> ApiError {
-    let advice = remedy::cluster(absent);
-    if caller.cluster == desk.cluster().name() && Request::addressee(caller.call()).is_none() {
-        return ApiError::stream_down(advice);
-    }
-    // The server of the client may reach it. Its answer must then come first.
-    desk.delay_refusal();
-    match caller.is_read() {
-        true => ApiError::stream_down(advice),
-        false => ApiError::unavailable(advice),
-    }
-}
-
-/// Returns the other cluster that has the stream or member of a request, or should get the stream.
-///
-/// # Errors
-/// Fails if that cluster is away. Its streams are then offline, and never missing, because
-/// applications would create them again.
-pub(super) async fn destination(
-    desk: &Desk,
-    caller: &Caller,
-    request: &Request,
-) -> Result<Option<String>, ApiError> {
-    let cluster = desk.cluster();
-    let name = request.stream();
-    if name.is_some_and(|it| desk.find(it).is_some()) {
-        return Ok(None);
-    }
-    let is_known = || name.is_none() || cluster.unlisted_cluster().is_none();
-    if desk.wait(|| is_known().then_some(Ok(()))).await.is_err() {
-        let other = cluster.unlisted_cluster().unwrap_or_default();
-        let reason = format!("the cluster {other} does not list its streams");
-        return Err(ApiError::unavailable(reason));
-    }
-    if let Some(entry) = name.and_then(|it| cluster.find_foreign(desk.account(), it)) {
-        return match cluster.is_present(&entry.cluster) {
-            true => Ok(Some(entry.cluster.clone())),
-            false => Err(refusal(desk, caller, &entry.cluster)),
-        };
-    }
-    if let Some(other) = name.and(cluster.unknown_clusters().pop()) {
-        return Err(ApiError::unavailable(remedy::cluster(&other)));
-    }
-    let placed = |it: &StreamConfig| cluster.placed_cluster(&it.placement, it.replicas());
-    let other = match request {
-        Request::StreamCreate(it) => placed(&it.config),
-        Request::StreamRestore(it) => placed(&it.config),
-        Request::RemoveMember(peer) | Request::EvacuateMember(peer) => {
-            let catalogue = cluster.catalogue();
-            let is_own = catalogue.remaining().any(|it| is_named(&it.name, peer));
-            let mut others = catalogue.clusters().values().filter(|_| !is_own);
-            let found = others.find(|it| it.members.keys().any(|it| is_named(it, peer)));
-            found.map(|it| it.name.clone())
-        }
-        _ => None,
-    };
-    match other {
-        Some(other) if !cluster.is_present(&other) => {
-            Err(ApiError::unavailable(remedy::cluster(&other)))
-        }
-        other => Ok(other),
-    }
 }

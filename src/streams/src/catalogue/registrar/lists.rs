@@ -3,32 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::desk::Desk;
-use super::foreign::COURTESY_TIME;
-use super::questions::{Answer, Question};
+use super::desk::{COURTESY_TIME, Desk};
+use super::questions::{Answer, Infos, Question, Usages};
 use crate::api::{LIST_PAGE, ListRequest, Page, Storage, StreamConfig, StreamInfo};
 use crate::catalogue::entry::Entry;
 use crate::catalogue::messages::{Holding, Survey};
 use crate::interface::{Member, Usage};
 use crate::services::ForeignEntry;
-
-/// The state of some streams, by their names.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Infos {
-    found: BTreeMap<String, StreamInfo>,
-    /// Why each of the others has no info.
-    offline: BTreeMap<String, String>,
-}
-
-/// What an account uses in all, and in each tier.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Usages {
-    total: Usage,
-    tiers: [Usage; 5],
-}
 
 /// A stream in the list of an account.
 enum Listed {
@@ -47,7 +30,8 @@ impl Listed {
 
 /// Returns the streams of all clusters in the order of their names.
 fn all_streams(desk: &Desk) -> Vec<Listed> {
-    let (cluster, account) = (desk.cluster(), desk.account());
+    let cluster = desk.cluster();
+    let account = desk.account();
     let own = cluster.catalogue().live(account.name());
     let mut all = Vec::from_iter(own.into_iter().map(Listed::Own));
     let foreign = account.foreign();
@@ -77,7 +61,8 @@ fn find_server(desk: &Desk, entry: &Entry) -> Result<Member, String> {
 /// catalogue, so they are committed.
 pub(super) async fn own_infos(desk: &Desk, names: &[String]) -> Infos {
     let mut infos = Infos::default();
-    let (mut served, mut members) = (Vec::new(), BTreeSet::new());
+    let mut served = Vec::new();
+    let mut members = BTreeSet::new();
     for entry in names.iter().filter_map(|it| desk.find(it)) {
         match find_server(desk, &entry) {
             Ok(member) => {
@@ -117,7 +102,8 @@ pub(super) async fn infos(desk: &Desk, request: &ListRequest) -> Value {
     });
     let page = Page::new(served.len(), request.offset, LIST_PAGE);
     let served = &served[page.range()];
-    let (mut own, mut foreign) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut own = Vec::new();
+    let mut foreign = BTreeMap::<_, Vec<_>>::new();
     for stream in served {
         let names = match stream {
             Listed::Own(_) => &mut own,

@@ -9,7 +9,8 @@
 //! | `changes.rs`, `removals.rs`, `lists.rs` | the requests |
 //! | `absence.rs` | the requests that absent members keep from their effect |
 //! | `deposits.rs` | the consumers of streams in memory |
-//! | `questions.rs`, `reservations.rs`, `foreign.rs`, `late_refusals.rs` | the dealings with other clusters |
+//! | `other_clusters.rs`, `questions.rs`, `late_refusals.rs` | the dealings with other clusters |
+//! | `reservations.rs`, `foreign.rs`, `recent.rs` | one list of streams in all clusters |
 //! | `rescue.rs` | new first voters for groups without a majority |
 //! | `stages.rs` | the changes that follow from what the members report |
 
@@ -21,7 +22,9 @@ mod foreign;
 mod last_voter;
 mod late_refusals;
 mod lists;
+mod other_clusters;
 pub(super) mod questions;
+mod recent;
 mod removals;
 mod rescue;
 mod reservations;
@@ -200,7 +203,9 @@ impl Registrar {
                 let queue = self.questions.entry(from.clone()).or_default();
                 if queue.bytes <= QUEUED_BYTES_MAX {
                     queue.push(QUESTION_BYTES + 2 * json.len(), async move {
-                        if let Some(it) = Box::pin(foreign::answer(&desk, &from, question)).await {
+                        if let Some(it) =
+                            Box::pin(other_clusters::answer(&desk, &from, question)).await
+                        {
                             questions::send(desk.cluster(), &from, number, Content::Answer(it));
                         }
                     });
@@ -266,7 +271,7 @@ async fn answer(desk: &Desk, caller: &Caller, request: Request) -> Result<Option
     // A request is passed on only once for an entry, because that may be old.
     if caller.passed_to.is_empty()
         && !matches!(request, Request::AccountPurge(_))
-        && let Some(other) = foreign::destination(desk, caller, &request).await?
+        && let Some(other) = other_clusters::destination(desk, caller, &request).await?
     {
         // The holder of a stream has got its own copy of a call.
         if Request::addressee(caller.call()).is_none() {

@@ -9,10 +9,9 @@ use std::rc::Rc;
 use gnatsd_core::link::members::cluster_subject;
 use serde::{Deserialize, Serialize};
 
-use super::lists::{Infos, Usages};
-use crate::api::{ApiError, SECOND};
+use crate::api::{ApiError, SECOND, StreamInfo};
 use crate::catalogue::shared::Cluster;
-use crate::interface::{Member, Nanos};
+use crate::interface::{Member, Nanos, Usage};
 use crate::links::protocol;
 use crate::runtime::until;
 use crate::services::ForeignEntry;
@@ -77,6 +76,21 @@ pub(crate) struct Listing {
     pub(super) is_complete: bool,
 }
 
+/// The state of some streams, by their names.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Infos {
+    pub(super) found: BTreeMap<String, StreamInfo>,
+    /// Why each of the others has no info.
+    pub(super) offline: BTreeMap<String, String>,
+}
+
+/// What an account uses in all, and in each tier.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Usages {
+    pub(super) total: Usage,
+    pub(super) tiers: [Usage; 5],
+}
+
 pub(super) fn send(cluster: &Cluster, to: &str, number: u64, content: Content) {
     let envelope = Envelope {
         from: cluster.name(),
@@ -113,7 +127,8 @@ impl Questions {
             return BTreeMap::new();
         }
         let number = cluster.runtime().random();
-        let (deadline, mut send_at) = (cluster.now() + time, cluster.now());
+        let deadline = cluster.now() + time;
+        let mut send_at = cluster.now();
         until(|| {
             let mut open = self.0.borrow_mut();
             let answers = open.entry(number).or_default();

@@ -4,12 +4,12 @@
 //! That answers after a round, from its entries and its own reservations. Of two rivals, at least
 //! one therefore sees the other. The foreign entries play no part in this, so they may be old.
 
-use std::cell::RefCell;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 
 use super::desk::{Desk, PATIENCE};
 use super::foreign;
 use super::questions::{Answer, Question};
+use super::recent::Reservation;
 use crate::api::{ApiError, SECOND, StreamConfig};
 use crate::catalogue::remedy;
 use crate::interface::{Mutant, Nanos};
@@ -22,19 +22,6 @@ const ANSWER_TIME: Nanos = 4 * SECOND;
 /// Pause before another attempt, if a rival has a reservation.
 const CONTEST_PAUSE: Nanos = SECOND / 20;
 
-/// A name or subjects that this cluster is about to take. It must outlast the commit of its entry.
-pub(super) type Reservation = Rc<ForeignEntry>;
-
-/// The reservations of the running requests.
-#[derive(Default)]
-pub(super) struct Reservations(RefCell<Vec<Weak<ForeignEntry>>>);
-
-impl Reservations {
-    pub(super) fn all(&self) -> Vec<Reservation> {
-        self.0.borrow().iter().filter_map(Weak::upgrade).collect()
-    }
-}
-
 /// Notes a reservation in this cluster.
 pub(super) fn hold(desk: &Desk, config: Rc<StreamConfig>) -> Reservation {
     let reservation = Rc::new(ForeignEntry {
@@ -44,9 +31,7 @@ pub(super) fn hold(desk: &Desk, config: Rc<StreamConfig>) -> Reservation {
         stamp: 0,
         config,
     });
-    let mut all = desk.reservations().0.borrow_mut();
-    all.retain(|it| it.strong_count() > 0);
-    all.push(Rc::downgrade(&reservation));
+    desk.reservations().add(&reservation);
     reservation
 }
 

@@ -129,9 +129,8 @@ impl Sources {
             .drain(..)
             .map(|it| (it.spec().key().to_owned(), it));
         let mut old = BTreeMap::from_iter(old);
-        let is_clustered = self.account.services().is_clustered();
         for source in config.origins() {
-            let spec = SourceSpec::new(source, config.mirror.is_some(), is_clustered);
+            let spec = SourceSpec::new(source, config.mirror.is_some(), &self.account);
             let mut reader = old.remove(spec.key()).unwrap_or_default();
             reader.configure(spec);
             if contents.positions().get(self.readers.len()).take_reset() {

@@ -179,7 +179,7 @@ impl SourceReader {
             config.ack_wait = ACK_WAIT;
         }
         // On a slow connection, a subscription after the answer could come too late.
-        let is_slow = self.spec.is_external() && self.origin.round_trip() > 2 * SECOND;
+        let is_slow = self.spec.is_distant() && self.origin.round_trip() > 2 * SECOND;
         if (config.sourcing && is_slow)
             || (!config.sourcing && self.origin.is_work_queue() == Some(false))
         {

@@ -22,21 +22,27 @@ pub(in crate::stream::sources) struct SourceSpec {
     transforms: Vec<SubjectTransform>,
     is_mirror: bool,
     is_clustered: bool,
+    /// Whether the origin can be behind a slow line: it is external, or in another cluster.
+    is_distant: bool,
 }
 
 impl SourceSpec {
     pub(in crate::stream::sources) fn new(
         source: &Source,
         is_mirror: bool,
-        is_clustered: bool,
+        account: &Account,
     ) -> Self {
+        let services = account.services();
+        let is_foreign =
+            services.has_gateways() && !account.definitions().contains_key(&source.name);
         let rules = source.subject_transforms.iter();
         Self {
             source: source.clone(),
             key: source_key(source),
             transforms: rules.filter_map(|rule| rule.compile().ok()).collect(),
             is_mirror,
-            is_clustered,
+            is_clustered: services.is_clustered(),
+            is_distant: source.external.is_some() || is_foreign,
         }
     }
 
@@ -71,6 +77,11 @@ impl SourceSpec {
         self.source.external.is_some()
     }
 
+    #[inline]
+    pub(super) fn is_distant(&self) -> bool {
+        self.is_distant
+    }
+
     /// Returns whether the origin can be on another server, which may fail by itself.
     #[inline]
     pub(super) fn may_be_remote(&self) -> bool {
@@ -82,11 +93,11 @@ impl SourceSpec {
         self.source.external.as_ref().map_or("", |it| &it.api)
     }
 
-    /// Returns how long the origin may be silent. An external one has the time `external`.
+    /// Returns how long the origin may be silent. A distant one has the time `distant`.
     #[inline]
-    pub(super) fn patience(&self, external: Nanos) -> Nanos {
-        if self.is_external() {
-            external
+    pub(super) fn patience(&self, distant: Nanos) -> Nanos {
+        if self.is_distant {
+            distant
         } else {
             SILENCE_MAX
         }
