@@ -90,7 +90,7 @@ impl Cluster {
         };
         let own = self.name();
         if !caller.passed_to.is_empty() {
-            return caller.passed_to == own;
+            return *caller.passed_to == own;
         }
         let stores = |name: &str, presence| match presence {
             Presence::Away => {
@@ -100,11 +100,11 @@ impl Cluster {
             Presence::WithoutStreams => false,
             Presence::WithStreams => true,
         };
-        caller.cluster == own
+        *caller.cluster == own
             || view
                 .clusters
                 .iter()
-                .all(|it| match it.name == caller.cluster {
+                .all(|it| match it.name == *caller.cluster {
                     true => !stores(&it.name, it.presence),
                     false if it.presence != Presence::WithStreams => true,
                     false => own < it.name && self.can_answer_clusters(),

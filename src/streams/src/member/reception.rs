@@ -60,7 +60,7 @@ fn is_for_other_cluster(
         let twin = foreign.filter(|it| cluster.is_present(&it.cluster));
         return twin.is_some_and(|it| {
             let own = cluster.name();
-            caller.cluster == it.cluster || caller.cluster != own && it.cluster < own
+            *caller.cluster == it.cluster || *caller.cluster != own && it.cluster < own
         });
     }
     // Each cluster purges its own streams.

@@ -31,7 +31,7 @@ struct Requester {
     acc: String,
     /// The account whose API the requester has imported.
     svc: Option<String>,
-    cluster: String,
+    cluster: Box<str>,
     /// A subject in `acc` that the requester may publish to.
     may_publish: Option<String>,
 }
@@ -92,7 +92,7 @@ impl Streams {
             may_publish: may_publish.filter(|_| acc == account.name()),
             cluster,
             passed_to: nats_field(message.headers, "Passed-To")
-                .map(|it| String::from_utf8_lossy(it).into_owned())
+                .map(|it| String::from_utf8_lossy(it).into())
                 .unwrap_or_default(),
             body: message.payload.into(),
             known_identity: nats_field(message.headers, "Stream-Identity")

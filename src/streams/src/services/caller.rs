@@ -24,9 +24,9 @@ pub(crate) struct Caller {
     /// A subject that the client is known to be allowed to publish to, in the stream's account.
     pub(crate) may_publish: Option<String>,
     /// The cluster of the client, if it has one.
-    pub(crate) cluster: String,
+    pub(crate) cluster: Box<str>,
     /// The cluster to which another one has passed the request, or an empty string.
-    pub(crate) passed_to: String,
+    pub(crate) passed_to: Box<str>,
     pub(crate) body: Vec<u8>,
     /// The value of the header `Nats-Stream-Identity`, by which a source names its origin.
     pub(crate) known_identity: Box<[u8]>,

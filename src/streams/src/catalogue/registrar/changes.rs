@@ -194,7 +194,7 @@ fn plan(desk: &Desk, config: StreamConfig, bytes: u64) -> Result<Entry, ApiError
 /// What a request for a new stream has found.
 enum Claim {
     /// The name and the subjects are free, and the catalogue is quiet.
-    Free(Entry, Reservation),
+    Free(Box<Entry>, Reservation),
     Taken(Rc<Entry>),
     /// This other cluster has the name.
     Foreign(String),
@@ -212,7 +212,7 @@ async fn claim(desk: &Desk, request: &mut StreamRequest, bytes: u64) -> Result<C
             granted = Some(reservations::hold(desk, entry.config.clone()));
         }
         if let Some(reservation) = granted {
-            return Ok(Claim::Free(entry, reservation));
+            return Ok(Claim::Free(entry.into(), reservation));
         }
         // The catalogue can change during this wait, so the checks are repeated.
         granted = match reservations::reserve(desk, entry.config, true).await? {
@@ -272,7 +272,7 @@ pub(super) async fn create(
             return Ok(None);
         }
         Claim::Free(entry, _reservation) => {
-            let entry = start(desk, entry).await?;
+            let entry = start(desk, *entry).await?;
             await_info(desk, &entry, None)
                 .await
                 .inspect(|_| advise(desk, &entry.config.name, StreamEvent::Created))?
@@ -326,7 +326,7 @@ pub(super) async fn restore(
         client,
         bytes,
     }));
-    desk.commit(entry).await;
+    desk.commit(*entry).await;
     Ok(())
 }
 

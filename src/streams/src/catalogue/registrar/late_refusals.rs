@@ -16,10 +16,17 @@ const DELAY: Nanos = SECOND;
 /// Bytes of the waiting requests from which further ones are refused at once.
 const BYTES_MAX: usize = 16 << 20;
 
+struct Refusal {
+    due: Nanos,
+    account: Rc<Account>,
+    caller: Caller,
+    error: ApiError,
+}
+
 /// The refusals in the order of their times.
 #[derive(Default)]
 pub(super) struct LateRefusals {
-    queue: RefCell<VecDeque<(Nanos, Rc<Account>, Caller, ApiError)>>,
+    queue: RefCell<VecDeque<Refusal>>,
     bytes: Cell<usize>,
 }
 
@@ -29,14 +36,19 @@ impl LateRefusals {
             return caller.answer(account, Err(error), Vec::new());
         }
         self.bytes.update(|it| it + caller.weight());
-        (self.queue.borrow_mut()).push_back((now + DELAY, account.clone(), caller, error));
+        (self.queue.borrow_mut()).push_back(Refusal {
+            due: now + DELAY,
+            account: account.clone(),
+            caller,
+            error,
+        });
     }
 
     pub(super) fn send_due(&self, now: Nanos) {
         let mut queue = self.queue.borrow_mut();
-        while let Some((_, account, caller, error)) = queue.pop_front_if(|it| it.0 <= now) {
-            self.bytes.update(|it| it - caller.weight());
-            caller.answer(&account, Err(error), Vec::new());
+        while let Some(it) = queue.pop_front_if(|it| it.due <= now) {
+            self.bytes.update(|bytes| bytes - it.caller.weight());
+            it.caller.answer(&it.account, Err(it.error), Vec::new());
         }
     }
 }

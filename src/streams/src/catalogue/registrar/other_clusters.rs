@@ -31,7 +31,7 @@ pub(super) async fn answer(desk: &Desk, from: &str, question: Question) -> Optio
 /// Returns the error for a request about a stream of a cluster that this member does not reach.
 fn refusal(desk: &Desk, caller: &Caller, absent: &str) -> ApiError {
     let advice = remedy::cluster(absent);
-    if caller.cluster == desk.cluster().name() && Request::addressee(caller.call()).is_none() {
+    if *caller.cluster == desk.cluster().name() && Request::addressee(caller.call()).is_none() {
         return ApiError::stream_down(advice);
     }
     // The server of the client may reach it. Its answer must then come first.
