@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use gnatsd_core::accounts::{AccountSpec, Accounts, AccountsSpec, ExportSpec, ImportSpec};
 use gnatsd_core::auth::{AuthRules, Login, Refusal, User};
-use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
 use gnatsd_core::dial::ServerUrl;
+use gnatsd_core::engine::{EngineConfig, PortRules, Timeouts};
 use gnatsd_core::leaf::{LeafConfig, Remote};
 use gnatsd_core::permissions::{AccessLists, Entry, Permissions, Rules};
 use gnatsd_core::port::PortKind;
