@@ -89,6 +89,21 @@ fn reply_reaches_a_new_inbox_directly_and_through_an_import() {
 }
 
 #[test]
+fn reply_reaches_a_new_inbox_in_a_queue_group() {
+    let [east, west] = two_clusters(Driver::Epoll, 1, "");
+    let mut requester = east.raw_client();
+    let mut responder = listen(&mut requester, west.raw_client(), "svc");
+    for sid in 1..=20 {
+        requester.send(format!(
+            "SUB in.{sid} q {sid}\r\nPUB svc in.{sid} 0\r\n\r\n"
+        ));
+        let reply = responder.message().reply.unwrap();
+        responder.send(format!("PUB {reply} 0\r\n\r\n"));
+        assert_eq!(requester.message().subject, reply);
+    }
+}
+
+#[test]
 fn equal_requests_with_a_new_inbox_keep_their_payloads() {
     let [east, west] = two_clusters(Driver::Epoll, 1, "");
     let mut requester = east.raw_client();

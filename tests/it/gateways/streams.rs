@@ -82,9 +82,7 @@ fn cluster_without_jetstream_uses_the_streams_of_the_others() {
     let north = start(Region::new("NORTH"), &storing.regions, "", ACCOUNTS);
     expect_both_ways(&north, &east);
     expect_both_ways(&north, &west);
-    // The others answer for a new cluster once it has shown that it stores nothing.
-    wait_creation(&north);
-    [&east, &west].into_iter().for_each(wait_creation);
+    expect_path(&mut login(&north, "sys"), &mut login(&east, "sys"));
     let mut client = login(&north, "a");
     assert_eq!(create(&mut client, json!({"name": "A"})), "EAST");
     let placed = json!({"name": "B", "placement": {"tags": ["west"]}});

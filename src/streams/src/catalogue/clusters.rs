@@ -58,6 +58,14 @@ impl Cluster {
             .collect()
     }
 
+    /// Returns whether another cluster has yet to show whether it stores streams.
+    pub(crate) fn is_undecided(&self, name: &str) -> bool {
+        let roster = self.roster();
+        let mut all = roster.view().into_iter().flat_map(|it| &it.clusters);
+        all.any(|it| it.name == name && it.presence == Presence::Away)
+            && !self.catalogue().clusters().contains_key(name)
+    }
+
     /// Returns one of the [storing clusters](Self::storing_clusters) that is away.
     pub(super) fn absent_cluster(&self) -> Option<String> {
         let mut all = self.storing_clusters().into_iter();
@@ -93,10 +101,7 @@ impl Cluster {
             return *caller.passed_to == own;
         }
         let stores = |name: &str, presence| match presence {
-            Presence::Away => {
-                let catalogue = self.catalogue();
-                catalogue.is_storing(name) || !catalogue.clusters().contains_key(name)
-            }
+            Presence::Away => self.catalogue().is_storing(name) || self.is_undecided(name),
             Presence::WithoutStreams => false,
             Presence::WithStreams => true,
         };

@@ -144,7 +144,10 @@ impl Reception {
         let entry = Request::addressee(call)
             .and_then(|name| cluster.catalogue().find(account.name(), name));
         if is_for_other_cluster(&cluster, account, caller, entry.is_some()) {
-            return Verdict::Ignore;
+            return match cluster.is_leader() && cluster.is_undecided(&caller.cluster) {
+                true => Verdict::Wait,
+                false => Verdict::Ignore,
+            };
         }
         let entry = entry.filter(|it| it.doubt.is_none());
         let existing = entry

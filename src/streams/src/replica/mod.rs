@@ -318,7 +318,12 @@ impl Replica {
         } else if self.delayed_until > 0 {
             self.delayed_until
         } else {
-            stream.next_timer().min(announce_at)
+            let exit_at = if may_serve {
+                NEVER
+            } else {
+                self.threshold.deadline()
+            };
+            stream.next_timer().min(announce_at).min(exit_at)
         };
         Ok(())
     }

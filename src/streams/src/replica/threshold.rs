@@ -15,14 +15,18 @@ use crate::links::{Barrier, Ping};
 use crate::runtime::NEVER;
 use crate::stream::Stream;
 
+/// Longest wait for the last messages of other servers. One may hang, and the leader needs the rest
+/// of its time for the messages that it has taken.
+const WITHDRAWAL_TIME: Nanos = SECOND * 2 / 5;
+
 /// How far a leader has come with these waits in one term.
 #[derive(Default)]
 pub(super) struct Threshold {
     term: u64,
     /// `None` on a server without routes.
     entry: Option<Barrier>,
-    /// The PING behind the last message that other servers send in a reign.
-    withdrawal: Option<Ping>,
+    /// The PING behind the last message that other servers send in a reign, and its deadline.
+    withdrawal: Option<(Ping, Nanos)>,
     /// The PING behind the last message of a reign.
     exit: Option<Ping>,
     /// Whether the PONG of `exit` had arrived before the last turn.
@@ -92,6 +96,12 @@ impl Threshold {
         NEVER
     }
 
+    /// Returns when [`may_exit`](Self::may_exit) must be called at the latest.
+    pub(super) fn deadline(&self) -> Nanos {
+        let open = self.withdrawal.filter(|_| self.exit.is_none());
+        open.map_or(NEVER, |it| it.1)
+    }
+
     /// Unsubscribes a leader that steps down. Returns whether it has handled its last message.
     /// A turn of the stream must precede each call.
     pub(super) fn may_exit(&mut self, stream: &mut Stream, home: &Home) -> bool {
@@ -100,9 +110,9 @@ impl Threshold {
         if self.entry.is_some() && self.exit.is_none() {
             if self.withdrawal.is_none() {
                 stream.withdraw();
-                self.withdrawal = home.account.ping();
+                self.withdrawal = home.account.ping().zip(Some(home.now() + WITHDRAWAL_TIME));
             }
-            if self.withdrawal.is_some_and(|it| !links.is_confirmed(it)) {
+            if (self.withdrawal).is_some_and(|it| !links.is_confirmed(it.0) && home.now() < it.1) {
                 return false;
             }
             stream.unsubscribe();

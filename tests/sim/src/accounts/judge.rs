@@ -251,7 +251,10 @@ impl Judge<'_> {
             fate.last().is_some_and(|own| own.subject == subject)
                 && !places(fate).iter().any(|place| place.is_due)
         };
+        // A gateway does not tell the interest of an importer from that of a responder.
+        let has_regions = self.record.regions.iter().any(|&it| it != 0);
         let is_due = view.is_steady()
+            && !(has_regions && fates.iter().flatten().any(|it| it.is_imported))
             && self.inboxes(msg).next().is_some()
             && fates.iter().all(|fate| places(fate).is_empty());
         match &msg.statuses[..] {

@@ -127,7 +127,13 @@ impl World<'_> {
 
     #[track_caller]
     fn expect_stored(&mut self, member: usize, subject: &str, stream: &str) {
-        let answer = self.request(member, Message::new(subject, "x"));
+        let mut answer = self.request(member, Message::new(subject, "x"));
+        // The interest of a new stream takes another connection than the answer to its creation.
+        let is_far = self.streams[stream].cluster != self.cluster_of(member);
+        if is_far && answer.iter().any(|it| it.status() == "503") {
+            self.members.advance(SECOND / 4);
+            answer = self.request(member, Message::new(subject, "x"));
+        }
         let is_stored = |it: &Message| error_of(it) == 0 && it.json()["stream"] == stream;
         assert!(
             answer.iter().any(is_stored),
@@ -267,9 +273,12 @@ impl World<'_> {
                 info["cluster"]["name"], cluster,
                 "the cluster of the creator"
             );
+            let found = Found {
+                cluster,
+                subject: subject.clone(),
+            };
+            self.streams.insert(name, found);
             self.expect_stored(publisher, &subject, name);
-            let subject = subject.clone();
-            self.streams.insert(name, Found { cluster, subject });
         }
         self.count("moved names");
     }

@@ -23,9 +23,10 @@ pub(crate) struct Passage<'a> {
     pub(crate) origin: &'a [u8],
     /// What has preceded the reply subject if that was wrapped. Routes and gateways get it back.
     pub(crate) wrapping: &'a [u8],
-    /// Whether the subject was wrapped. Nobody else has then got the message, so it goes on like
-    /// that of a client.
+    /// Whether the subject was wrapped. No queue group has then got the message.
     pub(crate) is_unwrapped: bool,
+    /// Whether nobody else has got it either, so that it goes on like that of a client.
+    pub(crate) is_only_copy: bool,
 }
 
 impl Passage<'_> {
@@ -34,6 +35,7 @@ impl Passage<'_> {
         origin: b"",
         wrapping: b"",
         is_unwrapped: false,
+        is_only_copy: false,
     };
 }
 

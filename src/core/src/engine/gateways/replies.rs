@@ -62,8 +62,9 @@ impl Gateways {
                 return Ok(None);
             }
             plain.subject = answer.plain;
-            passage.is_unwrapped = !(is_gateway && is_own_kind(parts, sender.key));
-            if passage.is_unwrapped
+            passage.is_unwrapped = true;
+            passage.is_only_copy = !(is_gateway && is_own_kind(parts, sender.key));
+            if passage.is_only_copy
                 && is_gateway
                 && answer.server != server
                 && let Some(key) = self.route_to(parts, routes, sender.account, answer, routed)
@@ -96,7 +97,7 @@ impl Gateways {
     ) {
         let account = sender.account;
         if let Some(answer) = Wrapped::parse(routed.subject)
-            && !sender.passage.is_unwrapped
+            && !sender.passage.is_only_copy
             && let Some(key) = self.route_to(parts, routes, account, answer, routed)
             && is_served(parts, key, account, answer.plain) == Some(false)
         {

@@ -166,7 +166,7 @@ impl<'a> Fanout<'a> {
     pub(super) fn choose_servers(&mut self, message: &Envelope<'_>, passage: &Passage<'_>) {
         let set = self.set;
         let (ways, origin) = self.ways(message);
-        let ways = match passage.is_unwrapped {
+        let ways = match passage.is_only_copy {
             // The replies of imports have no subscribers but the server that has named them.
             true => Ways {
                 to_gateways: !is_service_reply(message.subject),

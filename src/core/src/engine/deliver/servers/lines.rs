@@ -198,8 +198,13 @@ impl Fanout<'_> {
         let wire = self.connections.wires().get(key);
         let wrapped = wire.and_then(|wire| {
             let wrapped = wire.wrapped.get(message.account, message.subject)?;
-            // A nats-server would send a second copy to the other receivers.
-            (wire.has_via || self.set.is_only_for(key, &mut self.meter)).then_some(wrapped)
+            // The other cluster serves all its queue groups with such an answer. A nats-server
+            // would also send it to the other receivers.
+            let is_safe = match wire.has_via {
+                true => self.set.groups.is_empty(),
+                false => self.set.is_only_for(key, &mut self.meter),
+            };
+            is_safe.then_some(wrapped)
         });
         let subject = wrapped.as_deref().unwrap_or(message.subject);
         self.send_inlined::<true>(

@@ -250,8 +250,9 @@ impl SourceReader {
     /// Starts the wait for the next delivery or heartbeat.
     #[inline]
     fn await_sign(&mut self, now: Nanos) {
-        self.backoff
-            .wait_until(now + self.spec.patience(EXTERNAL_SILENCE_MAX));
+        // On a full line, the deliveries of all readers wait as long as the last answer has.
+        let silence = EXTERNAL_SILENCE_MAX.max(2 * self.origin.round_trip());
+        self.backoff.wait_until(now + self.spec.patience(silence));
     }
 
     /// Starts the wait for an answer. An external origin has at most the time `timeout`.
