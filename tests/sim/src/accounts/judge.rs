@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::model::{Arrival, Rules, View, matches};
+use super::model::{Arrival, Rule, Rules, View, matches};
 use super::record::{Copy, Msg, Record, Sub, TICKET};
 use super::replies::{Exchange, request_info, without_ticket};
 use crate::history::{Fault, Finding, MsgId, NEVER, SubId, Tick};
@@ -118,7 +118,14 @@ impl Judge<'_> {
             precedes(&record.msgs[request])
                 && (copy.has_ticket || record.subs[copy.sub].queue.is_none())
         });
-        let has_begun = precedes(msg)
+        // A reply through an import passes its requester's server. Between regions, the interest of
+        // the responder takes another connection there.
+        let overtakes = msg.answers.is_some_and(|(request, copy)| {
+            let request = &record.msgs[request];
+            request.copies[copy].has_ticket
+                && record.region(request.conn) != record.region(msg.conn)
+        });
+        let has_begun = precedes(msg) && !overtakes
             || precedes_request
             || record.in_effect(sub.conn, sub.sent, msg.conn) < msg.sent;
         has_begun
@@ -166,10 +173,19 @@ impl Judge<'_> {
                 places[at].is_due = false;
             }
             for place in places[start..].iter_mut().filter(|it| it.queue.is_some()) {
-                place.is_due &= !self.has_dead_end(msg, place);
+                place.is_due &= !self.has_dead_end(msg, place) && !self.may_be_misled(arrival);
             }
         }
         places
+    }
+
+    /// Returns whether an imported message may cross a gateway for the importer of a stream, which
+    /// does not get it. A gateway shows both kinds of interest alike.
+    fn may_be_misled(&self, arrival: &Arrival) -> bool {
+        let exports = |it: &Rule| matches!(it, Rule::Stream(it) if it.exporter == arrival.account);
+        arrival.is_imported
+            && self.record.regions.iter().any(|&it| it != 0)
+            && self.rules.all.iter().any(exports)
     }
 
     /// Returns whether a region may lose its last member of a queue group while it has a message
@@ -251,10 +267,8 @@ impl Judge<'_> {
             fate.last().is_some_and(|own| own.subject == subject)
                 && !places(fate).iter().any(|place| place.is_due)
         };
-        // A gateway does not tell the interest of an importer from that of a responder.
-        let has_regions = self.record.regions.iter().any(|&it| it != 0);
         let is_due = view.is_steady()
-            && !(has_regions && fates.iter().flatten().any(|it| it.is_imported))
+            && !fates.iter().flatten().any(|it| self.may_be_misled(it))
             && self.inboxes(msg).next().is_some()
             && fates.iter().all(|fate| places(fate).is_empty());
         match &msg.statuses[..] {
