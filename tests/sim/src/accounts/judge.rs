@@ -125,9 +125,15 @@ impl Judge<'_> {
             request.copies[copy].has_ticket
                 && record.region(request.conn) != record.region(msg.conn)
         });
-        let has_begun = precedes(msg) && !overtakes
-            || precedes_request
-            || record.in_effect(sub.conn, sub.sent, msg.conn) < msg.sent;
+        let is_near = precedes(msg) || record.in_effect(sub.conn, sub.sent, msg.conn) < msg.sent;
+        // An answer is not wrapped if its subject also has a queue group.
+        let has_group = |it: &Sub| it.queue.is_some() && matches(&it.pattern, &msg.subject);
+        let follows_interest = || {
+            record.region(sub.conn) != record.region(msg.conn) && record.subs.iter().any(has_group)
+        };
+        let has_begun = is_near && !overtakes
+            || precedes_request && !follows_interest()
+            || record.rest_after(sub.sent) < msg.sent;
         has_begun
             && sub.ended > self.delivered(msg, sub)
             && record.conns[sub.conn].left.min(sub.expired) > rest
@@ -173,7 +179,8 @@ impl Judge<'_> {
                 places[at].is_due = false;
             }
             for place in places[start..].iter_mut().filter(|it| it.queue.is_some()) {
-                place.is_due &= !self.has_dead_end(msg, place) && !self.may_be_misled(arrival);
+                place.is_due &=
+                    !self.has_dead_end(msg, view, place) && !self.may_be_misled(arrival);
             }
         }
         places
@@ -183,26 +190,18 @@ impl Judge<'_> {
     /// does not get it. A gateway shows both kinds of interest alike.
     fn may_be_misled(&self, arrival: &Arrival) -> bool {
         let exports = |it: &Rule| matches!(it, Rule::Stream(it) if it.exporter == arrival.account);
-        arrival.is_imported
-            && self.record.regions.iter().any(|&it| it != 0)
-            && self.rules.all.iter().any(exports)
+        arrival.is_imported && self.record.has_regions() && self.rules.all.iter().any(exports)
     }
 
-    /// Returns whether a region may lose its last member of a queue group while it has a message
-    /// for that. Only the server of the publisher sends to other regions.
-    fn has_dead_end(&self, msg: &Msg, place: &Place) -> bool {
-        let record = self.record;
-        let members = place.takers.iter().map(|&(sub, _)| &record.subs[sub]);
-        let rest = record.rest_after(msg.sent);
-        let mut leaving = members.clone().filter(|it| it.ended.min(it.expired) < rest);
-        leaving.any(|sub| {
-            let takes_over = |other: &Sub| {
-                record.region(other.conn) == record.region(sub.conn)
-                    && self.must_get(msg, other)
-                    && (other.conn != msg.conn || record.conns[msg.conn].has_echo)
-            };
-            record.regions.iter().any(|&it| it != 0) && !members.clone().any(takes_over)
-        })
+    /// Returns whether a member of a queue group may be gone when a message for it arrives. Only
+    /// the server of the publisher sends to other regions, so nobody may take it over.
+    fn has_dead_end(&self, msg: &Msg, view: &View, place: &Place) -> bool {
+        let (record, rest) = (self.record, self.record.rest_after(msg.sent));
+        let is_leaving = |it: &Sub| {
+            let end = it.ended.min(it.expired).min(record.conns[it.conn].left);
+            it.queue == place.queue && end < rest && record.rest_after(end) == rest
+        };
+        record.has_regions() && (!view.is_steady() || record.subs.iter().any(is_leaving))
     }
 
     /// Checks that the copies of a message fit one of its `fates`.

@@ -96,6 +96,10 @@ impl Record {
         self.clock
     }
 
+    pub(super) fn has_regions(&self) -> bool {
+        self.regions.iter().any(|&it| it != 0)
+    }
+
     pub(super) fn region(&self, conn: ConnId) -> usize {
         self.regions[self.conns[conn].server]
     }
