@@ -336,8 +336,10 @@ def state_names_its_causes(browser: Browser, program: str) -> None:
 def other_clusters_are_listed(browser: Browser, program: str) -> None:
     name = "<svg/onload=alert(1)>"
     with configured(program, f'gateway {{ name: "{name}", listen: "127.0.0.1:-1" }}') as west:
-        address = wait_for("the port for gateways", lambda: re.search(r"gateways connections on (\S+)\s", west.log()))[1]
-        text = f'gateway {{ name: EAST, listen: "127.0.0.1:-1", gateways: [{{ name: "{name}", url: "nats://{address}" }}] }}'
+        line = re.compile(r"gateways connections on (\S+)\s")
+        address = wait_for("the port for gateways", lambda: line.search(west.log()))[1]
+        entry = f'{{ name: "{name}", url: "nats://{address}" }}'
+        text = f'gateway {{ name: EAST, listen: "127.0.0.1:-1", gateways: [{entry}] }}'
         with configured(program, text) as east, Client(east, "till"), opened(browser, east) as page:
             expect(titles(page, "gateways")).to_have_text([name])
             expect(page.locator("#gateways .head p")).to_have_text("1 up")

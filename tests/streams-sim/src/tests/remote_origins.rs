@@ -369,7 +369,8 @@ fn mirror_outlasts_restores_of_an_origin_that_has_removed_its_messages() {
         json!({"mirror": {"name": "S", "external": {"api": "far"}}}),
     );
     for (number, times) in [&[10][..], &[0, 20], &[0, 0, 30]].into_iter().enumerate() {
-        assert!(site.asks_within(11));
+        // A late answer would lengthen the wait for the next request.
+        assert!((0..11).any(|_| site.asks_within(1)));
         site.play_successor(number, times, times.len());
     }
     assert_eq!(site.server.payloads("M"), ["10", "20", "30"]);
