@@ -515,7 +515,11 @@ fn messages_that_only_one_current_copy_has_are_kept_unless_its_log_removes_them(
             &format!("$JS.API.STREAM.ACCEPT.{name}"),
             "",
         );
-        expect_stream(&all[0], name, &expected);
+        match name {
+            // Its mirror creates a consumer at any time from now on.
+            "JOBS" => drop(expect_messages(&all[0], name, &expected)),
+            _ => expect_stream(&all[0], name, &expected),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Answers the questions of other clusters, and finds the cluster that a request concerns.
 
 use super::desk::Desk;
-use super::foreign::{listing, note};
+use super::foreign::{listing, note, pass_on};
 use super::questions::{Answer, Question};
 use super::removals::is_named;
 use super::{lists, reservations};
@@ -42,6 +42,13 @@ fn refusal(desk: &Desk, caller: &Caller, absent: &str) -> ApiError {
     }
 }
 
+/// Returns whether a present cluster has reserved a name, and has not reported the outcome.
+fn is_reserved(desk: &Desk, name: Option<&str>) -> bool {
+    let foreign = desk.account().foreign();
+    let mut entries = name.into_iter().flat_map(|it| foreign.named(it));
+    entries.any(|it| it.is_reservation() && desk.cluster().is_present(&it.cluster))
+}
+
 /// Returns the other cluster that has the stream or member of a request, or should get the stream.
 ///
 /// # Errors
@@ -63,7 +70,21 @@ pub(super) async fn destination(
         let reason = format!("the cluster {other} does not list its streams");
         return Err(ApiError::unavailable(reason));
     }
+    // The report of a creation may be late, so a reserved name is not missing.
+    let is_creation = matches!(
+        request,
+        Request::StreamCreate(_) | Request::StreamRestore(_)
+    );
+    let was_reserved = !is_creation && is_reserved(desk, name);
+    if was_reserved {
+        desk.wait(|| (!is_reserved(desk, name)).then_some(Ok(())))
+            .await?;
+    }
     if let Some(entry) = name.and_then(|it| cluster.find_foreign(desk.account(), it)) {
+        if was_reserved && caller.is_read() {
+            // The stream may have come too late for its own copy of the request.
+            pass_on(desk, caller, &entry.cluster);
+        }
         return match cluster.is_present(&entry.cluster) {
             true => Ok(Some(entry.cluster.clone())),
             false => Err(refusal(desk, caller, &entry.cluster)),

@@ -123,8 +123,12 @@ pub(super) async fn answer(desk: &Desk, entry: Rc<ForeignEntry>, is_new: bool) -
             .is_err()
     {
         return Answer::Contested;
-    } else if is_new {
+    }
+    let is_own = |it: &Rc<ForeignEntry>| it.cluster == entry.cluster;
+    let is_known = (desk.account().foreign().named(&config.name).iter()).any(is_own);
+    if is_new && !is_known {
         // The stream is then known here, even if its cluster goes away right after the creation.
+        // A second reservation must not replace the entry, which may be of that stream by now.
         foreign::note(desk, &entry.cluster, &config.name, Some(entry.clone())).await;
     }
     Answer::Noted
