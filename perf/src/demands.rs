@@ -83,7 +83,7 @@ pub(crate) enum RemoteEnd {
     Hub(u16),
     /// A leaf that dials this port.
     Leaf(u16),
-    /// One of two clusters, with their ports for gateways.
+    /// A cluster that accepts gateways on the port `own`, and dials the port `other`.
     Gateway { own: u16, other: u16 },
 }
 

@@ -305,7 +305,7 @@ impl<R: Destination> Dialler<R> {
                 });
             }
         }
-        // Those who have lost a server spread over the other members.
+        // A random order keeps the servers that lose one member from all dialling the same next.
         shuffle(&mut urls[remote.urls().len()..], &mut self.rng);
         self.update_deadline();
     }

@@ -42,7 +42,7 @@ pub struct GatewayConfig {
 pub struct RemoteCluster {
     /// Name of the cluster.
     pub name: String,
-    /// Its configured addresses. A discovered cluster has none.
+    /// Addresses of the cluster in the configuration. A discovered cluster has none.
     pub urls: Vec<ServerUrl>,
 }
 

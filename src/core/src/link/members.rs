@@ -138,10 +138,10 @@ pub fn cluster_subject(name: &str) -> String {
 /// Whether another cluster takes requests to JetStream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Presence {
-    /// It has no working connection, or its JetStream may be about to start.
+    /// The cluster has no working gateway, or its JetStream is starting or has no leader.
     Away,
-    /// It is connected, and none of its servers takes them.
+    /// The cluster is connected, and none of its servers takes requests to JetStream.
     WithoutStreams,
-    /// It is connected, and takes them.
+    /// The cluster is connected, and takes requests to JetStream.
     WithStreams,
 }

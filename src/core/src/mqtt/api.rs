@@ -177,8 +177,8 @@ enum Attempt {
     /// No stream has taken it, as while a leader hands over.
     Due,
     Repeated,
-    /// It has got no answer, and is sent for the last time. Only the answer to that counts, because
-    /// the copy could otherwise take effect after the next messages of the device.
+    /// An unanswered request is sent for the last time. Only the answer to this copy counts,
+    /// because it could otherwise take effect after the next messages of the device.
     Last,
 }
 

@@ -177,7 +177,7 @@ pub(crate) struct Post {
     stored: Cell<u64>,
     /// In a cluster, the highest number of a target that the catalogue of this member can have.
     horizon: Cell<u64>,
-    /// The same for the streams of each other cluster.
+    /// The highest number of a stream that each other cluster has reported, by its name.
     foreign_horizons: RefCell<BTreeMap<String, u64>>,
     /// In a cluster, the last time at which some stream had no leader.
     outage_at: Cell<Option<Nanos>>,

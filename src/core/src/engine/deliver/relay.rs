@@ -37,7 +37,7 @@ pub(crate) struct Relayed<'a> {
     pub(crate) requester: Option<(u16, Detour)>,
     /// Trace that the delivery is part of.
     pub(crate) trace: Option<TraceId>,
-    /// Its origin is taken from `routed`.
+    /// The wrappings that the message had. `routed.origin` replaces the origin in this value.
     pub(crate) passage: Passage<'a>,
 }
 

@@ -12,7 +12,7 @@ use crate::gateway::name_hash;
 use crate::interest::ConnKey;
 
 impl Gateways {
-    /// Takes the news of the members, and tells all servers what they may lack.
+    /// Learns of clusters from the members, and sends changed addresses on routes and gateways.
     ///
     /// # Cost
     /// After a change of the members or the clusters, linear in the product of their numbers.

@@ -176,7 +176,7 @@ impl Gateways {
             return end(parts, key, CloseReason::RouteRemoved);
         };
         if info.gateway != dial.remote.name {
-            // Whoever this is must not get the login.
+            // A server outside of the expected cluster must not get the password.
             self.session(key).error = Some(match info.gateway.as_bytes() {
                 b"" => "attempted to connect to wrong port".to_owned(),
                 name => format!("the server there is in the cluster \"{}\"", shown(name)),

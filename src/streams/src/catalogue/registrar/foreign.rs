@@ -196,7 +196,7 @@ fn propose_without_streams(cluster: &Cluster, name: String) {
     cluster.proposals().put(Item::Cluster(ClusterProfile {
         name,
         members: BTreeMap::new(),
-        // It tells the origins of its mirrors and sources that these are gone.
+        // With the horizon, streams here can tell that the copies in that cluster are gone.
         horizon: known.map_or(0, |it| it.horizon),
     }));
 }
