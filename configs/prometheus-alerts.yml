@@ -59,7 +59,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server_id }}: JetStream cannot read its store{{ with $labels.item }} ({{ . }}){{ end }}."
-          description: "The log has the reason. Repair the store directory, and restart the server."
+          description: "The log has the reason. Repair the store directory. The server tries again by itself."
 
       - alert: GnatsdMemberSuperseded
         expr: gnatsd_health_cause{cause="member_superseded"} == 1
@@ -140,6 +140,14 @@ groups:
         annotations:
           summary: "{{ $labels.server_id }}: A replica on this member is not current{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Stop no other member until it has caught up. If it makes no progress, check the disk and the routes."
+
+      - alert: GnatsdPlainFiles
+        expr: gnatsd_health_cause{cause="plain_files"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The store has a key, but files of nats-server are plain{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Once you no longer need the way back to nats-server, run \"gnatsd -c FILE --remove-imported\" with this server's flags. No restart is needed."
 
       - alert: GnatsdStreamOffline
         expr: gnatsd_health_cause{cause="stream_offline"} == 1

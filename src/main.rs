@@ -36,13 +36,15 @@ fn main() -> ExitCode {
         Outcome::CheckStore {
             options,
             system_account,
-        } => match gnatsd::jetstream::check(&options, &system_account, &mut io::stdout()) {
-            Ok(is_intact) => ExitCode::from(u8::from(!is_intact)),
-            Err(text) => {
-                eprintln!("{text}");
-                ExitCode::FAILURE
-            }
-        },
+        } => exit_code(gnatsd::jetstream::check(
+            &options,
+            &system_account,
+            &mut io::stdout(),
+        )),
+        Outcome::RemoveImported(options) => exit_code(gnatsd::jetstream::remove_imported(
+            &options,
+            &mut io::stdout(),
+        )),
         Outcome::RenameAccount { options, old, new } => conclude(
             gnatsd::jetstream::rename_account(&options, &old, &new)
                 .map(|count| format!("Moved {count} stream(s) from account {old:?} to {new:?}")),
@@ -66,6 +68,12 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Ends a command that has printed its findings, and tells whether it has succeeded.
+fn exit_code(result: Result<bool, String>) -> ExitCode {
+    let is_success = result.inspect_err(|text| eprintln!("{text}")) == Ok(true);
+    ExitCode::from(u8::from(!is_success))
 }
 
 /// Prints the result of a command that changes the store.

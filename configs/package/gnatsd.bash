@@ -23,7 +23,7 @@ _gnatsd() {
 
     case "${cmd}" in
         gnatsd)
-            opts="-a -p -n -m -l -s -r -T -D -V -P -c -t -h -v --net --addr --port --client_advertise --server_name --name --http_port --https_port --ms --user --pass --auth --tls --tlscert --tlskey --tlscacert --tlsverify --log --log_size_limit --syslog --remote_syslog --logtime --logtime_utc --debug --VV --trace --DVV --DV --max_traced_msg_len --pid --ports_file_dir --cores --pin --driver --cluster_listen --cluster --routes --cluster_name --cluster_advertise --no_advertise --connect_retries --config --strict --test_reload --check_store --check-store --rename_account --rename-account --rescue --signal --sl --help --version --build --help_tls --jetstream --js --store_dir --sd"
+            opts="-a -p -n -m -l -s -r -T -D -V -P -c -t -h -v --net --addr --port --client_advertise --server_name --name --http_port --https_port --ms --user --pass --auth --tls --tlscert --tlskey --tlscacert --tlsverify --log --log_size_limit --syslog --remote_syslog --logtime --logtime_utc --debug --VV --trace --DVV --DV --max_traced_msg_len --pid --ports_file_dir --cores --pin --driver --cluster_listen --cluster --routes --cluster_name --cluster_advertise --no_advertise --connect_retries --config --strict --test_reload --check_store --check-store --rename_account --rename-account --remove_imported --remove-imported --rescue --signal --sl --help --version --build --help_tls --jetstream --js --store_dir --sd"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

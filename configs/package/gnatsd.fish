@@ -51,6 +51,7 @@ complete -c gnatsd -l no_advertise -d 'Whether clients are not told the addresse
 complete -c gnatsd -s t -d 'Checks the configuration file and exits. The last line counts the settings that will be ignored.'
 complete -c gnatsd -l strict -d 'Makes each setting that would be ignored an error, with -t, at the start and in a reload.'
 complete -c gnatsd -l check-store -l check_store -d 'Verifies every record in the store directory of a stopped server, says what a start would do, and changes nothing. For the streams of a nats-server, which may be running, it tries the import. The exit code is 1 if something is damaged or would be refused.'
+complete -c gnatsd -l remove-imported -l remove_imported -d 'Removes the files of each stream of nats-server that has been imported whole, and exits. gnatsd may be running, but nats-server must not. The exit code is 1 if a stream is kept.'
 complete -c gnatsd -s h -l help -d 'Prints all flags and exits.'
 complete -c gnatsd -s v -l version -d 'Prints the version and exits.'
 complete -c gnatsd -l build -d 'Prints the version, the git commit with its time, the profile and the target of this build, and exits.'

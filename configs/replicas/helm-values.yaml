@@ -7,7 +7,7 @@
 # waits for the replicas of each pod before it stops the next one.
 container:
   # Replace this with the name under which you have pushed the image.
-  image: {repository: registry.example.com/gnatsd, tag: "2.14.0"}
+  image: {repository: registry.example.com/gnatsd, tag: "2.14.1"}
 
 config:
   cluster:

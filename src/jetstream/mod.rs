@@ -10,6 +10,7 @@
 //! - `pool` has the disk threads. `disk` makes their calls, on the files in `open_files`.
 //! - `place` finds, creates and locks the directory, and `store` opens it.
 //! - `check` is `--check-store`, which tries an import on a `dry_disk`.
+//! - `removal` is `--remove-imported`.
 //! - `handle` is what other threads can ask.
 //! - `gauges` measures the disk for monitoring.
 //!
@@ -23,6 +24,7 @@ mod handle;
 mod open_files;
 mod place;
 mod pool;
+mod removal;
 mod spare_blocks;
 mod store;
 mod worker;
@@ -44,6 +46,7 @@ pub use disk::{SYNC_LIMITS, SyncStats};
 pub use gauges::SLOW_JOB;
 pub use handle::StreamsHandle;
 pub use place::Place;
+pub use removal::remove_imported;
 pub use store::{Store, rename_account, request_rescue};
 
 /// Longest wait of a stopping member for others to lead its groups.

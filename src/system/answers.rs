@@ -9,6 +9,7 @@ use gnatsd_core::auth::User;
 use gnatsd_core::interest::AccountId;
 use gnatsd_core::link::protocol::Message;
 use gnatsd_core::permissions::{AccessLists, Entry, Rules};
+use gnatsd_core::proto::server_headers;
 use gnatsd_core::time::Time;
 use gnatsd_edge::shard::control::Control;
 use gnatsd_edge::shard::system::SystemControl;
@@ -70,11 +71,7 @@ pub(super) struct Request {
 
 impl Request {
     pub(super) fn new(action: Action, account: Option<&str>, message: Message<'_>) -> Self {
-        // The server adds its header at the end.
-        let mut lines = message.headers.rsplit(|&byte| byte == b'\n');
-        let header = lines
-            .find_map(|line| line.strip_prefix(b"Nats-Request-Info:"))
-            .unwrap_or_default();
+        let header = server_headers::requester(message.headers).unwrap_or_default();
         let requester: Requester = serde_json::from_slice(header).unwrap_or_default();
         // No account can have this name.
         let is_for_all = matches!(action, Action::AccountStats) && account == Some("PING");

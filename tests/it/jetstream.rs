@@ -9,6 +9,7 @@ mod isolation;
 mod lifecycle;
 mod links;
 mod monitoring;
+pub(crate) mod old_files;
 mod replicas;
 pub(crate) mod rescue;
 mod rights;

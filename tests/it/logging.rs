@@ -3,6 +3,7 @@
 //! Whatever the target does, the server must serve its clients and react to signals.
 
 mod files;
+mod payloads;
 mod stalled;
 mod syslog;
 

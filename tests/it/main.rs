@@ -23,4 +23,5 @@ mod startup;
 mod stop;
 mod streams_soak;
 mod system;
+mod walls;
 mod websocket;

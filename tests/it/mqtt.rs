@@ -1,6 +1,6 @@
 //! Devices on the port for MQTT.
 
-mod client;
+pub(crate) mod client;
 mod cluster;
 mod failures;
 mod retained;

@@ -47,14 +47,13 @@ impl Changes {
         let Options {
             client_advertise,
             monitoring,
-            // These are compared by `compare_fixed`.
+            // The methods for fixed options, files, limits, lame duck mode and logs compare these.
             server_name: _,
             cores: _,
             driver: _,
             pin: _,
             no_header_support: _,
             has_long_acks: _,
-            // These are compared by the methods for files, limits, lame duck mode and logs.
             pid_file: _,
             ports_file_dir: _,
             limits: _,
@@ -64,6 +63,7 @@ impl Changes {
             lame_duck_grace_period: _,
             debug: _,
             trace: _,
+            traces_only_headers: _,
             logtime: _,
             logtime_utc: _,
             log_file: _,
@@ -116,6 +116,11 @@ impl Changes {
 
     fn compare_log_lines(&mut self, old: &Options, new: &Options) {
         self.value("trace", &old.trace, &new.trace);
+        self.value(
+            "trace_headers",
+            &old.traces_only_headers,
+            &new.traces_only_headers,
+        );
         self.value("debug", &old.debug, &new.debug);
         self.value("logtime", &old.logtime, &new.logtime);
         self.value("logtime_utc", &old.logtime_utc, &new.logtime_utc);

@@ -13,6 +13,7 @@ use std::path::PathBuf;
 
 use gnatsd_core::position::Position;
 
+use super::error::ConfigError;
 use super::findings::Positions;
 use super::settings::{GatewayOptions, Options};
 use accounts::AccountsDraft;
@@ -49,8 +50,9 @@ pub(super) struct Draft {
     pub(super) websocket_position: Option<Position>,
     /// Source position of the `mqtt` block, if it has a port.
     pub(super) mqtt_position: Option<Position>,
-    /// Whether the file has such a block. This is known before any block is read.
-    pub(super) has_mqtt_port: bool,
+    /// Directions that the permissions in `authorization` deny by leaving them out. They are errors
+    /// only with a port for MQTT.
+    pub(super) left_out_directions: Vec<ConfigError>,
     /// Accounts that the `leafnodes` block names, with their positions.
     pub(super) leaf_accounts: Vec<(String, Position)>,
     /// Source positions of the top-level options.
@@ -72,6 +74,8 @@ pub(super) struct Request {
     pub(super) check_store: bool,
     /// The accounts between which stored streams are moved, as `old=new`.
     pub(super) rename_account: Option<String>,
+    /// Whether to remove the imported files of nats-server and exit.
+    pub(super) remove_imported: bool,
     /// The lost members in a request for a rescue, separated by commas.
     pub(super) rescue: Option<String>,
     /// Whether a setting that has no effect is an error.

@@ -13,6 +13,7 @@ use unknown::split_name;
 pub(super) use unknown::{STRICT, Unknown, lost_login, named_account};
 
 pub(super) mod empty;
+mod protections;
 mod repeated;
 mod unknown;
 
@@ -299,7 +300,7 @@ mod tests {
         }
         for name in ["OPERATOR", "SYSTEM", "ROOT"] {
             let text =
-                format!("{name} = {role}\nauthorization {{ token: t, permissions: ${name} }}");
+                format!("{name} = {role}\nauthorization {{ users: [], permissions: ${name} }}");
             assert_eq!(errors(&text), [""; 0], "{name}");
         }
         assert_eq!(

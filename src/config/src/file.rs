@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::entries::{self, Unknown};
 use super::error::{ConfigError, Reason};
 use super::findings::Findings;
-use super::options::{accounts, leaves, logins, mqtt, websocket};
+use super::options::{accounts, leaves, logins, mqtt, services, websocket};
 use super::table::TOP_LEVEL;
 use crate::conf::{self, ConfError, ConfErrors, INPUT_BYTES_MAX, Map, Problem, Sources};
 
@@ -71,7 +71,6 @@ pub(super) fn all_errors(found: ConfErrors) -> Vec<ConfigError> {
 pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
     let mut draft = Draft {
         logins_position: logins::last_position(map),
-        has_mqtt_port: mqtt::has_port(map),
         digest: digest(map),
         ..Draft::default()
     };
@@ -83,6 +82,9 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
         &mut draft,
         &mut findings,
     );
+    if !draft.positions.contains_key("trace") {
+        draft.options.trace |= draft.options.traces_only_headers;
+    }
     draft.finish_operator(&mut findings);
     let mut listed = std::mem::take(&mut draft.accounts);
     listed.move_users(&mut draft.logins, &mut findings);
@@ -98,7 +100,8 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
         findings.errors.extend(logins::check_anonymous(&draft));
         findings.errors.extend(websocket::check_logins(&draft));
         findings.errors.extend(mqtt::check_logins(&draft));
-        mqtt::warn_of_websocket_login(&draft, &mut findings);
+        findings.errors.extend(mqtt::check_permissions(&draft));
+        findings.errors.extend(services::check_ocsp(map, &draft));
         leaves::check_accounts(&draft, &mut findings);
         logins::warn_of_users_without_port(&draft, &mut findings);
     }

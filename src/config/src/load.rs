@@ -50,6 +50,8 @@ pub enum Outcome {
         /// The account that gets the streams.
         new: String,
     },
+    /// Remove the files of nats-server that have been imported, and exit.
+    RemoveImported(Box<JetStreamOptions>),
     /// Request the rescue of a cluster and exit.
     Rescue {
         /// The store directory of a surviving member.
@@ -118,6 +120,10 @@ fn outcome(
     // `-t` must change nothing.
     if let Some(accounts) = request.rename_account.as_deref().filter(|_| !request.check) {
         return rename_account(program, accounts, &resolved);
+    }
+    if request.remove_imported && !request.check {
+        let options = store_options(program, &resolved)?.clone();
+        return Ok(Outcome::RemoveImported(options.into()));
     }
     if let Some(names) = request.rescue.as_deref().filter(|_| !request.check) {
         return rescue(program, names, &resolved);

@@ -9,7 +9,7 @@ use gnatsd_access::websocket::UpgradeRules;
 use gnatsd_core::port::PortKind;
 
 use super::settings::{
-    ClusterOptions, HandshakeFirst, LeafOptions, MqttOptions, Options, TlsOptions, WebSocketOptions,
+    ClusterOptions, HandshakeFirst, LeafOptions, Options, TlsOptions, WebSocketOptions,
 };
 
 /// Time for the PROXY header on a port that has no other handshake. Source: nats-server 2.15.
@@ -120,7 +120,7 @@ impl PortSettings {
     }
 
     /// Returns the settings for devices on this WebSocket port, or `None` if it admits none. They
-    /// have the logins of their own port, and must not avoid its certificates.
+    /// must neither avoid the certificates of their own port, nor the login of this one.
     fn for_devices(&self, options: &Options, warnings: &mut Vec<String>) -> Option<Self> {
         let (block, websocket) = (options.mqtt.as_ref()?, options.websocket.as_ref()?);
         if let Some(tls) = block.tls.as_ref().filter(|it| is_bypassed(it, websocket)) {
@@ -129,9 +129,11 @@ impl PortSettings {
             warnings.push(tls.located(text));
             return None;
         }
-        // The port for MQTT reports an error in these logins.
-        let authenticator =
-            device_authenticator(options, block, ConnectionType::WebSocketMqtt).ok()?;
+        let maps = websocket.maps_certificates();
+        let logins = websocket.logins_of_devices(block, &options.authorization);
+        let logins = port_logins(options, &logins, ConnectionType::WebSocketMqtt, maps);
+        // The other ports report an error in these logins.
+        let authenticator = Authenticator::new(&logins, maps).ok()?;
         Some(PortSettings {
             authenticator: Arc::new(authenticator),
             leaves: None,
@@ -166,22 +168,27 @@ impl PortTls {
             }
         };
         let (server, routes) = loaded.map_err(|error| tls.located(&error))?;
-        // A client that gets no INFO before the handshake cannot choose, so TLS is required then.
-        // Source: nats-server 2.x.
-        // A device speaks first in any case.
-        let can_choose = kind == PortKind::Mqtt
-            || kind == PortKind::Client && tls.handshake_first != HandshakeFirst::Yes;
         Ok(PortTls {
+            is_optional: is_tls_optional(kind, &tls, options),
             options: tls,
             server,
             routes,
-            is_optional: options.allow_non_tls && can_choose,
         })
     }
 }
 
+/// Returns whether a port with `tls` also accepts connections without it.
+pub(super) fn is_tls_optional(kind: PortKind, tls: &TlsOptions, options: &Options) -> bool {
+    // A client that gets no INFO before the handshake cannot choose, so TLS is required then.
+    // Source: nats-server 2.x.
+    // A device speaks first in any case.
+    let can_choose = kind == PortKind::Mqtt
+        || kind == PortKind::Client && tls.handshake_first != HandshakeFirst::Yes;
+    options.allow_non_tls && can_choose
+}
+
 /// Returns the TLS options and the authenticator of a port, or `None` if there is no such port.
-fn tls_and_logins(
+pub(super) fn tls_and_logins(
     kind: PortKind,
     options: &Options,
 ) -> Option<(Option<TlsOptions>, Result<Authenticator, String>)> {
@@ -217,9 +224,12 @@ fn tls_and_logins(
         }
         PortKind::Mqtt => {
             let block = options.mqtt.as_ref()?;
+            let maps = maps(&block.tls);
+            let logins = block.logins(&options.authorization);
+            let logins = port_logins(options, &logins, ConnectionType::Mqtt, maps);
             (
                 block.tls.as_ref().map(before_info),
-                device_authenticator(options, block, ConnectionType::Mqtt),
+                Authenticator::new(&logins, maps),
             )
         }
         PortKind::Leaf => {
@@ -249,10 +259,9 @@ fn tls_and_logins(
 }
 
 fn accepts_proxy_header(kind: PortKind, options: &Options) -> bool {
-    let of_websocket = options.websocket.as_ref().and_then(|it| it.proxy_protocol);
     match kind {
         PortKind::Client => options.proxy_protocol,
-        PortKind::WebSocket => of_websocket.unwrap_or(options.proxy_protocol),
+        PortKind::WebSocket => options.websocket.iter().any(|it| it.proxy_protocol),
         PortKind::Monitor
         | PortKind::Mqtt
         | PortKind::Route
@@ -310,17 +319,6 @@ fn port_logins(
         logins.users.get_or_insert_default();
     }
     logins
-}
-
-/// Builds the authenticator for devices.
-fn device_authenticator(
-    options: &Options,
-    block: &MqttOptions,
-    kind: ConnectionType,
-) -> Result<Authenticator, String> {
-    let maps = block.maps_certificates();
-    let logins = port_logins(options, &block.logins(&options.authorization), kind, maps);
-    Authenticator::new(&logins, maps)
 }
 
 /// Builds the authenticator for leaf nodes, given the logins of `clients`.

@@ -5,6 +5,7 @@
 //! passes the check also starts. Only ports that are in use and files that cannot be written are
 //! found later.
 
+mod exposure;
 mod mqtt_replicas;
 
 use std::hash::{BuildHasher, RandomState};
@@ -60,7 +61,6 @@ impl Prepared {
         let accounts = compile_accounts(&options, previous)?;
         warnings.extend(callout_warning(&options, &accounts));
         warnings.extend(leaf_account_warning(&options));
-        warnings.extend(open_leaf_port_warning(&options));
         let mut errors = conflicts(&options);
         check_remotes(&options, &mut errors, &mut warnings);
         let ports =
@@ -146,16 +146,6 @@ fn leaf_account_warning(options: &Options) -> Option<String> {
     (!block.logins(&options.authorization).is_open()).then_some(text)
 }
 
-/// Returns a warning if only certificates keep clients out, and leaves need none.
-fn open_leaf_port_warning(options: &Options) -> Option<String> {
-    let block = options.leaves.as_ref().filter(|it| it.port != 0)?;
-    let is_open = block.logins(&options.authorization).is_open()
-        && block.tls.as_ref().is_none_or(|it| !it.verify);
-    let text = "Clients need a certificate, but anybody can connect as a leaf node: \
-                add tls with verify, or authorization, to the leafnodes block";
-    (options.tls.as_ref()?.verify && is_open).then(|| text.to_owned())
-}
-
 /// Reads the files that each connection to a hub will read.
 fn check_remotes(options: &Options, errors: &mut Vec<String>, warnings: &mut Vec<String>) {
     for remote in options.remotes() {
@@ -206,7 +196,8 @@ fn client_memory_max(configured: i64) -> usize {
 
 /// Returns an error message for each invalid combination of options.
 pub(super) fn conflicts(options: &Options) -> Vec<String> {
-    let mut errors = Vec::new();
+    let mut errors = exposure::open_ports(options);
+    errors.extend(exposure::plain_connections(options));
     match (options.http_port, options.https_port) {
         (0, 0) | (_, 0) => {}
         (0, _) if options.tls.is_some() => {}

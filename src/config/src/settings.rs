@@ -114,6 +114,8 @@ with_defaults! {
         pub log_size_limit: u64,
         /// Maximum number of log files that rotation keeps. 0 means no limit.
         pub log_files_max: usize,
+        /// Whether the trace log shows the headers of messages without their payloads.
+        pub traces_only_headers: bool,
         /// Maximum length in bytes of a payload or protocol line in the trace log. 0 means no
         /// limit.
         pub traced_bytes_max: usize,

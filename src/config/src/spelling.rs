@@ -57,6 +57,31 @@ pub(super) fn edits(a: &str, b: &str) -> usize {
     last[b.len()]
 }
 
+/// Returns whether `key` contains the option `name` after a comma or similar separator.
+///
+/// This catches values split by a line break (`user: der` followed by `ek,password: x`) and dotted
+/// keys borrowed from other formats (`authorization.user`).
+pub(super) fn is_behind_comma(key: &str, name: &str) -> bool {
+    let ends = [',', ';', '{', '}', '[', ']', '\'', '"', '.'];
+    key.split(ends).skip(1).any(|part| part == name)
+}
+
+/// Returns whether two names differ only in characters such as `_` and `-`.
+pub(super) fn is_same(key: &str, name: &str) -> bool {
+    letters(key).eq(letters(name))
+}
+
+/// Returns whether `key` is a likely misspelling of `name`, an option from a different block. Short
+/// names must match exactly.
+pub(super) fn is_close(key: &str, name: &str) -> bool {
+    is_same(key, name) || name.len() > 4 && edits(key, name) <= edits_max(name)
+}
+
+/// Returns the maximum edit distance at which a key counts as a misspelling of `name`.
+pub(super) fn edits_max(name: &str) -> usize {
+    if name.len() < 8 { 1 } else { 2 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -21,6 +21,8 @@ pub struct Url {
     pub host: String,
     /// Port number.
     pub port: u16,
+    /// Whether the scheme stands for an encrypted connection.
+    pub requires_tls: bool,
 }
 
 /// Reason why a URL is invalid. It contains no part of the URL, which may have a password.
@@ -65,6 +67,7 @@ impl Url {
             user,
             host: host.to_owned(),
             port: port.parse().map_err(|_| UrlError::Port)?,
+            requires_tls: names_tls(text.trim()),
         })
     }
 
@@ -98,7 +101,9 @@ pub(super) fn parse_hub(text: &str) -> Result<ServerUrl, &'static str> {
     {
         return Err("special characters need percent-encoding");
     }
-    let Url { user, host, port } = parse_authority(authority, HUB_PORT_DEFAULT)?;
+    let Url {
+        user, host, port, ..
+    } = parse_authority(authority, HUB_PORT_DEFAULT)?;
     Ok(ServerUrl {
         address: Address { host, port },
         requires_tls,
@@ -107,9 +112,14 @@ pub(super) fn parse_hub(text: &str) -> Result<ServerUrl, &'static str> {
     })
 }
 
-/// Parses the URL of another cluster, whose scheme means nothing. The error contains no part of it.
+/// Parses the URL of another cluster. The error contains no part of it.
 pub(super) fn parse_gateway(text: &str) -> Result<ServerUrl, String> {
-    let Url { user, host, port } = Url::parse(text).map_err(|why| why.to_string())?;
+    let Url {
+        user,
+        host,
+        port,
+        requires_tls,
+    } = Url::parse(text).map_err(|why| why.to_string())?;
     if user
         .as_ref()
         .is_some_and(|(_, password)| password.is_none())
@@ -118,7 +128,7 @@ pub(super) fn parse_gateway(text: &str) -> Result<ServerUrl, String> {
     }
     Ok(ServerUrl {
         address: Address { host, port },
-        requires_tls: false,
+        requires_tls,
         websocket_path: None,
         credentials: user.map(|(name, password)| (Secret::new(name), password)),
     })
@@ -137,7 +147,9 @@ pub(super) fn parse_http(text: &str) -> Result<HttpUrl, &'static str> {
     {
         return Err("special characters need percent-encoding");
     }
-    let Url { user, host, port } = parse_authority(authority, port)?;
+    let Url {
+        user, host, port, ..
+    } = parse_authority(authority, port)?;
     let login = |(name, password): (String, Option<Secret>)| {
         Secret::new(format!("{name}:{}", password.unwrap_or_default().reveal()))
     };
@@ -175,6 +187,14 @@ fn authority(text: &str) -> Option<&str> {
         _ => text,
     };
     rest.strip_prefix("//")?.split(['/', '?', '#']).next()
+}
+
+/// Returns whether the scheme of a URL stands for TLS, like `tls`, `nats+tls` or `wss`. The Go
+/// servers accept any scheme for routes and gateways.
+fn names_tls(url: &str) -> bool {
+    let scheme = url.split([':', '/']).next().unwrap_or_default();
+    let mut words = scheme.split(['+', '-', '.']);
+    words.any(|word| ["tls", "ssl", "wss", "https"].contains(&&*word.to_ascii_lowercase()))
 }
 
 /// Decodes percent escapes, such as `%40` for `@`. Invalid escapes are left unchanged.

@@ -58,11 +58,16 @@ pub fn has_wildcard(subject: &[u8]) -> bool {
 /// Linear in the shorter input; does not allocate. Message delivery uses the subscription table
 /// instead, which is tested against this function.
 pub fn matches(pattern: &[u8], subject: &[u8]) -> bool {
-    if subject.is_empty() {
-        return false;
-    }
+    !subject.is_empty() && matches_tokens(pattern, tokens(subject))
+}
+
+/// Works like [`matches()`] for the tokens of a subject, which many patterns can share.
+#[inline]
+pub(crate) fn matches_tokens<'a>(
+    pattern: &[u8],
+    mut given: impl Iterator<Item = &'a [u8]>,
+) -> bool {
     let mut wanted = tokens(pattern);
-    let mut given = tokens(subject);
     loop {
         match (wanted.next(), given.next()) {
             (None, None) => return true,
@@ -91,8 +96,13 @@ pub fn covers(wide: impl AsRef<[u8]>, narrow: impl AsRef<[u8]>) -> bool {
 
 /// Returns whether some subject matches both patterns.
 pub fn overlaps(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
-    let mut a = tokens(a.as_ref());
-    let mut b = tokens(b.as_ref());
+    overlaps_tokens(a.as_ref(), tokens(b.as_ref()))
+}
+
+/// Works like [`overlaps`] with the tokens of the second pattern.
+#[inline]
+pub(crate) fn overlaps_tokens<'a>(a: &[u8], mut b: impl Iterator<Item = &'a [u8]>) -> bool {
+    let mut a = tokens(a);
     loop {
         match (a.next(), b.next()) {
             (None, None) | (Some(b">"), Some(_)) | (Some(_), Some(b">")) => return true,
@@ -106,13 +116,13 @@ pub fn overlaps(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> bool {
 ///
 /// A nats-server trusts such subjects in messages from other servers. For example, it delivers a
 /// message with the reply subject `$JS.ACK.a.b.1.1.1.1.0@x` under the subject `x`.
-#[inline]
+#[inline(always)]
 pub fn is_reserved_reply(reply: &[u8]) -> bool {
-    match reply {
-        // The answer of a stream must not overwrite a session or a retained message.
-        [b'$', b'J', b'S', b'.', ..] | [b'$', b'M', b'Q', b'T', b'T', b'.', ..] => true,
-        _ => is_service_reply(reply) || is_gateway_reply(reply),
-    }
+    // An answer must not overwrite a session, a retained message, a key or an object.
+    const PREFIXES: [&[u8]; 4] = [b"$JS.", b"$MQTT.", b"$KV.", b"$O."];
+    reply.starts_with(b"$") && PREFIXES.iter().any(|it| reply.starts_with(it))
+        || is_service_reply(reply)
+        || is_gateway_reply(reply)
 }
 
 /// Returns whether a subject is one that a service import has made for the reply to a request.

@@ -1,6 +1,6 @@
 //! The disk that the streams of an encrypted store see.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::num::NonZeroU32;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -13,6 +13,7 @@ use crate::files::{self, Files};
 use crate::key_file::ROUNDS;
 use crate::sector::{DATA_BYTES, SECTOR_BYTES, lock};
 use crate::unlock::{Terms, Unlocked, is_encrypted};
+use crate::{changes, go_tree};
 
 /// Encrypts the files of the streams on another disk, and decrypts those of nats-server.
 ///
@@ -82,10 +83,15 @@ fn is_foreign(path: &str) -> bool {
 
 impl<D: Deref<Target: Disk + Sized> + Send + Sync> Disk for EncryptedDisk<D> {
     fn unlock(&self) -> io::Result<()> {
-        let unlocked = self.terms.unlock(self.disk())?;
-        self.unlocked
-            .set(unlocked)
-            .or(Err(ErrorKind::AlreadyExists.into()))
+        if self.unlocked.get().is_none() {
+            let unlocked = self.terms.unlock(self.disk())?;
+            self.unlocked.get_or_init(|| unlocked);
+        }
+        Ok(())
+    }
+
+    fn find_exposed_file(&self) -> io::Result<Option<String>> {
+        go_tree::find_plain_file(self.disk())
     }
 
     fn sector_bytes(&self) -> usize {
@@ -102,7 +108,7 @@ impl<D: Deref<Target: Disk + Sized> + Send + Sync> Disk for EncryptedDisk<D> {
             return unlocked.go.list(self.disk(), directory);
         }
         let mut names = self.disk.list(directory)?;
-        names.retain(|it| !KEY_FILES.contains(&it.as_str()));
+        names.retain(|it| !KEY_FILES.contains(&it.as_str()) && changes::parse(it).is_none());
         Ok(names)
     }
 

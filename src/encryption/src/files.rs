@@ -11,6 +11,7 @@ use gnatsd_streams::interface::Disk;
 use crate::sector::{DATA, DATA_BYTES, Opener, SECTOR_BYTES, Sessions, file_head};
 
 const MAGIC: &[u8; 8] = b"GNATSENC";
+const VERSION: u32 = 5;
 
 /// The starts of a plain segment and a plain journal.
 const PLAIN_MAGICS: [&[u8; 8]; 2] = [b"GNATSSEG", b"GNATSJNL"];
@@ -47,7 +48,7 @@ pub(crate) fn page_end(disk: &dyn Disk, offset: u64) -> u64 {
 
 /// Returns whether a file starts like an encrypted one.
 pub(crate) fn has_head(disk: &dyn Disk, path: &str) -> io::Result<bool> {
-    let head = file_head(MAGIC);
+    let head = file_head(MAGIC, VERSION);
     let mut found = vec![0; head.len()];
     disk.read(path, 0, &mut found)?;
     Ok(found == head)
@@ -55,7 +56,7 @@ pub(crate) fn has_head(disk: &dyn Disk, path: &str) -> io::Result<bool> {
 
 /// Works like [`Disk::create`].
 pub(crate) fn create(disk: &dyn Disk, path: &str) -> io::Result<()> {
-    let mut head = file_head(MAGIC);
+    let mut head = file_head(MAGIC, VERSION);
     head.resize(SECTOR_BYTES, 0);
     disk.create(path)?;
     disk.write(path, 0, &head)

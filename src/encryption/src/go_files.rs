@@ -18,13 +18,11 @@ use ctr::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use data_encoding::HEXLOWER;
 use gnatsd_core::auth::{Cipher, Secret, StoreKeys};
 use gnatsd_streams::go_checksum;
-use gnatsd_streams::interface::Disk;
+use gnatsd_streams::interface::{Disk, LACKS_KEY};
 use zeroize::Zeroizing;
 
+use crate::go_tree::{GO_ROOT, find_file, has_key_file, owner_paths};
 use crate::sector::lock;
-
-/// The directory of nats-server in the store directory.
-const GO_ROOT: &str = "jetstream";
 
 /// Most bytes of a file that is sealed as a whole.
 const SEALED_BYTES_MAX: u64 = 1 << 30;
@@ -201,25 +199,54 @@ impl GoFiles {
         self.keys.extend_from_slice(keys);
     }
 
-    /// Returns the keys if nats-server has used any of them. Fails if it has used only others.
-    pub(crate) fn working_keys(&self, disk: &dyn Disk) -> io::Result<Vec<Secret>> {
-        // The import reports what cannot be listed.
-        let below = |path: String| {
-            let names = disk.list(&path).unwrap_or_default().into_iter();
-            names.map(move |name| format!("{path}/{name}"))
-        };
-        let mut result = Ok(Vec::new());
-        for path in below(GO_ROOT.to_owned()).flat_map(below).flat_map(below) {
-            match Owner::of(&path).map(|(owner, _)| self.seed(disk, &owner, "meta.inf")) {
-                Some(Ok(Some(_))) => return Ok(self.keys.clone()),
-                Some(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+    /// Fails if nats-server has encrypted its streams, and only with other keys.
+    pub(crate) fn check_keys(&self, disk: &dyn Disk) -> io::Result<()> {
+        let mut result = Ok(());
+        for path in owner_paths(disk) {
+            let key_file = Owner::of(&path).and_then(|(owner, _)| owner.key_file("meta.inf"));
+            let Some((path, context)) = key_file else {
+                continue;
+            };
+            match read_key_file(disk, &path) {
+                Ok(None) => {}
+                Ok(Some(file)) if self.open_seed(&file, &context).is_some() => return Ok(()),
+                Ok(Some(_)) => {
                     let text = "nats-server has encrypted this store with another key than key and prev_key";
-                    result = Err(io::Error::new(gnatsd_streams::interface::LACKS_KEY, text));
+                    result = result.and(Err(io::Error::new(LACKS_KEY, text)));
                 }
-                _ => {}
+                Err(error) if error.kind() == ErrorKind::InvalidData => {
+                    result = Err(io::Error::new(error.kind(), format!("{path:?}: {error}")));
+                }
+                // The import names the remedy for missing rights.
+                Err(_) => {}
             }
         }
         result
+    }
+
+    /// Returns the keys that a file of nats-server needs, except the `known` ones. If a file is
+    /// unreadable, it may need each key.
+    pub(crate) fn used_keys(&self, disk: &dyn Disk, known: &[Secret]) -> Vec<Secret> {
+        let is_used = |key: &Secret| {
+            let opens = |path: &str, _: &[String]| {
+                let Some((owner, file)) = Owner::of(path).filter(|_| has_key_file(path)) else {
+                    return Ok(false);
+                };
+                let Some((path, context)) = owner.key_file(file) else {
+                    return Ok(false);
+                };
+                let file = read_key_file(disk, &path)?;
+                Ok(file.is_some_and(|it| Seed::open(&it, key, &context).is_some()))
+            };
+            !matches!(find_file(disk, GO_ROOT, &opens), Ok(None))
+        };
+        let new = self.keys.iter().filter(|it| !known.contains(it));
+        new.filter(|it| is_used(it)).cloned().collect()
+    }
+
+    fn open_seed(&self, file: &[u8], context: &str) -> Option<Seed> {
+        let mut keys = self.keys.iter();
+        keys.find_map(|key| Seed::open(file, key, context))
     }
 
     /// Returns the seed for a file, or `None` if the file is plain.
@@ -230,10 +257,7 @@ impl GoFiles {
         let Some(file) = read_key_file(disk, &path)? else {
             return Ok(None);
         };
-        let seed = self
-            .keys
-            .iter()
-            .find_map(|key| Seed::open(&file, key, &context));
+        let seed = self.open_seed(&file, &context);
         let refusal = || {
             io::Error::new(
                 ErrorKind::InvalidData,

@@ -1,6 +1,7 @@
-//! The file that keeps the *data key* of a store under the configured key.
+//! The file that keeps the *data keys* of a store under the configured key.
 //!
-//! Only the data key encrypts files, so a change of the configured key rewrites nothing else.
+//! Only data keys encrypt files, so a change of the configured key rewrites nothing else. Each
+//! change adds a data key for all later writes, which no earlier key file has.
 
 use std::num::NonZeroU32;
 
@@ -9,10 +10,14 @@ use aws_lc_rs::pbkdf2;
 use gnatsd_core::auth::{Cipher, Secret};
 use zeroize::Zeroizing;
 
-use crate::sector::{Randomness, algorithm, file_head};
+use crate::sector::{DataKey, KEY_BYTES, Randomness, algorithm, file_head};
 
 const MAGIC: &[u8; 8] = b"GNATSKEY";
-const KEY_BYTES: usize = 32;
+const VERSION: u32 = 6;
+
+/// The version whose content has one data key, and no count before it.
+const VERSION_WITH_ONE_KEY: u32 = 5;
+
 const SALT_BYTES: usize = 16;
 
 /// Rounds of PBKDF2. They slow down the guessing of a key that is only a password.
@@ -24,7 +29,8 @@ const ROUNDS_MAX: u32 = 2_000_000;
 /// What a key file protects.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Secrets {
-    pub(crate) data_key: Zeroizing<[u8; KEY_BYTES]>,
+    /// The data keys, oldest first. There is at least one.
+    pub(crate) data_keys: Vec<DataKey>,
     /// Whether all files are encrypted.
     pub(crate) is_complete: bool,
     /// The keys of nats-server's files in this store. Each start compares these files with what was
@@ -52,15 +58,50 @@ fn wrapping_key(key: &Secret, cipher: u8, rounds: NonZeroU32, salt: &[u8]) -> (L
     )
 }
 
+/// Returns a key file of a `version` with this `content`.
+pub(crate) fn seal_content(
+    mut content: Zeroizing<Vec<u8>>,
+    version: u32,
+    (key, cipher): (&Secret, Cipher),
+    rounds: NonZeroU32,
+    random: &Randomness,
+) -> Vec<u8> {
+    let mut salt = [0; SALT_BYTES];
+    random(&mut salt);
+    let mut file = file_head(MAGIC, version);
+    file.push(cipher as u8);
+    file.extend(rounds.get().to_le_bytes());
+    file.extend(salt);
+    let (key, nonce) = wrapping_key(key, cipher as u8, rounds, &salt);
+    let tag = key.seal_in_place_separate_tag(nonce, Aad::from(&file), &mut content);
+    file.extend_from_slice(&content);
+    file.extend_from_slice(tag.expect("keys are short enough").as_ref());
+    // This tells damage from a wrong key.
+    file.extend(crc32fast::hash(&file).to_le_bytes());
+    file
+}
+
 impl Secrets {
-    pub(crate) fn new(go_keys: Vec<Secret>, random: &Randomness) -> Self {
-        let mut data_key = Zeroizing::new([0; KEY_BYTES]);
-        random(&mut *data_key);
-        Self {
-            data_key,
+    pub(crate) fn new(random: &Randomness) -> Self {
+        let mut secrets = Self {
+            data_keys: Vec::new(),
             is_complete: false,
-            go_keys,
-        }
+            go_keys: Vec::new(),
+        };
+        secrets.add_data_key(random);
+        secrets
+    }
+
+    pub(crate) fn add_data_key(&mut self, random: &Randomness) {
+        let mut data_key = DataKey::default();
+        random(&mut *data_key);
+        // A vector that grows would leave the keys in freed memory.
+        self.data_keys = [&self.data_keys[..], &[data_key]].concat();
+    }
+
+    /// Returns how often the configured key has changed.
+    pub(crate) fn changes(&self) -> usize {
+        self.data_keys.len() - 1
     }
 
     /// Returns the content of a key file.
@@ -71,28 +112,18 @@ impl Secrets {
         rounds: NonZeroU32,
         random: &Randomness,
     ) -> Vec<u8> {
-        let mut salt = [0; SALT_BYTES];
-        random(&mut salt);
-        let mut file = file_head(MAGIC);
-        file.push(cipher as u8);
-        file.extend(rounds.get().to_le_bytes());
-        file.extend(salt);
         let texts = self.go_keys.iter().map(Secret::reveal);
-        let bytes = KEY_BYTES + 1 + texts.clone().map(|it| 4 + it.len()).sum::<usize>();
+        let text_bytes: usize = texts.clone().map(|it| 4 + it.len()).sum();
+        let bytes = 4 + self.data_keys.len() * KEY_BYTES + 1 + text_bytes;
         let mut content = Zeroizing::new(Vec::with_capacity(bytes));
-        content.extend(*self.data_key);
+        content.extend((self.data_keys.len() as u32).to_le_bytes());
+        content.extend(self.data_keys.iter().flat_map(|it| it.iter()));
         content.push(self.is_complete.into());
         for text in texts {
             content.extend((text.len() as u32).to_le_bytes());
             content.extend(text.bytes());
         }
-        let (key, nonce) = wrapping_key(key, cipher as u8, rounds, &salt);
-        let tag = key.seal_in_place_separate_tag(nonce, Aad::from(&file), &mut content);
-        file.extend_from_slice(&content);
-        file.extend_from_slice(tag.expect("keys are short enough").as_ref());
-        // This tells damage from a wrong key.
-        file.extend(crc32fast::hash(&file).to_le_bytes());
-        file
+        seal_content(content, VERSION, (key, cipher), rounds, random)
     }
 
     /// Decrypts a key file, and also returns whether it has this `cipher`.
@@ -102,8 +133,12 @@ impl Secrets {
             .split_last_chunk()
             .filter(|it| !it.0.is_empty() && is_intact(it));
         let (file, _) = checked.ok_or(Refusal::Damaged)?;
+        let (version, rest) = [VERSION, VERSION_WITH_ONE_KEY]
+            .into_iter()
+            .find_map(|it| Some((it, file.strip_prefix(&*file_head(MAGIC, it))?)))
+            .ok_or(Refusal::LaterVersion)?;
         let fields = || {
-            let ([used], rest) = file.strip_prefix(&*file_head(MAGIC))?.split_first_chunk()?;
+            let ([used], rest) = rest.split_first_chunk()?;
             let (rounds, rest) = rest.split_first_chunk()?;
             let rounds =
                 NonZeroU32::new(u32::from_le_bytes(*rounds)).filter(|it| it.get() <= ROUNDS_MAX)?;
@@ -116,12 +151,17 @@ impl Secrets {
         let content = key
             .open_in_place(nonce, head, &mut content)
             .or(Err(Refusal::WrongKey))?;
-        let secrets = Self::decode(content).ok_or(Refusal::LaterVersion)?;
+        let secrets = Self::decode(content, version).ok_or(Refusal::LaterVersion)?;
         Ok((secrets, used == cipher as u8))
     }
 
-    fn decode(content: &[u8]) -> Option<Self> {
-        let (data_key, rest) = content.split_first_chunk()?;
+    fn decode(content: &[u8], version: u32) -> Option<Self> {
+        let (count, rest) = match version {
+            VERSION_WITH_ONE_KEY => (1, content),
+            _ => (content.split_first_chunk()).map(|it| (u32::from_le_bytes(*it.0), it.1))?,
+        };
+        let bytes = (NonZeroU32::new(count)?.get() as usize).checked_mul(KEY_BYTES)?;
+        let (data_keys, rest) = rest.split_at_checked(bytes)?;
         let (is_complete, mut rest) = rest.split_first()?;
         let mut go_keys = Vec::new();
         while let Some((length, after)) = rest.split_first_chunk() {
@@ -130,7 +170,7 @@ impl Secrets {
             go_keys.push(Secret::new(str::from_utf8(text).ok()?));
         }
         Some(Self {
-            data_key: Zeroizing::new(*data_key),
+            data_keys: Vec::from_iter(data_keys.as_chunks().0.iter().map(|it| DataKey::new(*it))),
             is_complete: *is_complete == 1,
             go_keys,
         })

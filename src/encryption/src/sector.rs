@@ -3,6 +3,9 @@
 //! Each write of a sector takes a new nonce, so files can be overwritten in place. The nonce counts
 //! within a *session*, which has a random id and a key of its own. No session outlasts its process,
 //! so neither a crash nor an old copy of a volume makes a nonce repeat.
+//!
+//! The key of a new session is derived from the last data key. A sector does not name its data key,
+//! so the first read of a session tries each one.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use aws_lc_rs::aead::{self, Aad, Algorithm, LessSafeKey, Nonce};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Prk, Salt};
 use gnatsd_core::auth::Cipher;
+use zeroize::Zeroizing;
 
 pub(crate) const SECTOR_BYTES: usize = gnatsd_streams::interface::SECTOR_BYTES;
 
@@ -22,6 +26,12 @@ pub(crate) const DATA: Range<usize> = 18..496;
 
 /// Bytes of a file that one sector holds.
 pub(crate) const DATA_BYTES: usize = DATA.end - DATA.start;
+
+/// Length of a [`DataKey`], and of the keys of both ciphers.
+pub(crate) const KEY_BYTES: usize = 32;
+
+/// Random key from which the keys of sessions are derived.
+pub(crate) type DataKey = Zeroizing<[u8; KEY_BYTES]>;
 
 type SessionId = [u8; SESSION.end];
 
@@ -37,9 +47,8 @@ pub(crate) fn algorithm(number: u8) -> &'static Algorithm {
 }
 
 /// Returns the head with which each of our files starts. Older servers see an unknown version.
-pub(crate) fn file_head(magic: &[u8; 8]) -> Vec<u8> {
-    const VERSION: u32 = 5;
-    let mut head = [magic.as_slice(), &VERSION.to_le_bytes()].concat();
+pub(crate) fn file_head(magic: &[u8; 8], version: u32) -> Vec<u8> {
+    let mut head = [magic.as_slice(), &version.to_le_bytes()].concat();
     head.extend(crc32fast::hash(&head).to_le_bytes());
     head
 }
@@ -52,6 +61,26 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 struct Session {
     id: SessionId,
     key: Arc<LessSafeKey>,
+}
+
+impl Session {
+    fn derive(data_key: &Prk, id: SessionId) -> Self {
+        let info = [id.as_slice()];
+        let key = data_key.expand(&info, algorithm(id[0]));
+        let key = LessSafeKey::new(key.expect("a key is short enough").into());
+        Self {
+            id,
+            key: Arc::new(key),
+        }
+    }
+
+    /// Decrypts the sector with this index in its file. After a failure, its content is undefined.
+    fn open(&self, sector: &mut [u8], index: u64) -> Option<()> {
+        let (head, content) = sector.split_at_mut(LENGTH.start);
+        let place = Aad::from(index.to_le_bytes());
+        let opened = (self.key).open_in_place(nonce(&head[COUNTER]), place, content);
+        opened.ok().map(drop)
+    }
 }
 
 /// Counters of a session that nobody else uses.
@@ -89,7 +118,8 @@ impl Nonces {
 
 /// The keys of a store.
 pub(crate) struct Sessions {
-    data_key: Prk,
+    /// All data keys, oldest first. There is at least one.
+    data_keys: Vec<Prk>,
     cipher: Cipher,
     random: Randomness,
     /// The unused counters of the session that this process writes with.
@@ -99,9 +129,10 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(data_key: &[u8], cipher: Cipher, random: Randomness) -> Self {
+    pub(crate) fn new(data_keys: &[DataKey], cipher: Cipher, random: Randomness) -> Self {
+        let salt = Salt::new(HKDF_SHA256, b"gnatsd sectors");
         Self {
-            data_key: Salt::new(HKDF_SHA256, b"gnatsd sectors").extract(data_key),
+            data_keys: data_keys.iter().map(|it| salt.extract(&**it)).collect(),
             cipher,
             random,
             current: Mutex::default(),
@@ -109,14 +140,18 @@ impl Sessions {
         }
     }
 
-    fn derive(&self, id: SessionId) -> Session {
-        let info = [id.as_slice()];
-        let key = self.data_key.expand(&info, algorithm(id[0]));
-        let key = LessSafeKey::new(key.expect("a key is short enough").into());
-        Session {
-            id,
-            key: Arc::new(key),
+    /// Returns the session of a sector, or `None` if the session is unknown and no data key opens
+    /// the sector.
+    fn find(&self, id: SessionId, sector: &[u8], index: u64) -> Option<Session> {
+        if let Some(key) = lock(&self.known).get(&id).cloned() {
+            return Some(Session { id, key });
         }
+        let data_keys = self.data_keys.iter().rev();
+        let session = data_keys
+            .map(|it| Session::derive(it, id))
+            .find(|it| it.open(&mut sector.to_vec(), index).is_some())?;
+        lock(&self.known).insert(id, session.key.clone());
+        Some(session)
     }
 
     /// Returns nonces for so many sectors.
@@ -128,7 +163,7 @@ impl Sessions {
             (self.random)(&mut id);
             id[0] = id[0] & !1 | self.cipher as u8;
             Nonces {
-                session: self.derive(id),
+                session: Session::derive(self.data_keys.last().expect("a data key"), id),
                 counters: 0..u32::MAX,
             }
         });
@@ -162,22 +197,10 @@ impl Opener<'_> {
         if id == SessionId::default() && sector.iter().all(|it| *it == 0) {
             return Some(DATA_BYTES);
         }
-        let mut is_new = false;
-        self.last.take_if(|it| it.id != id);
-        let session = self.last.get_or_insert_with(|| {
-            let key = lock(&self.sessions.known).get(&id).cloned();
-            is_new = key.is_none();
-            key.map_or_else(|| self.sessions.derive(id), |key| Session { id, key })
-        });
-        let (head, content) = sector.split_at_mut(LENGTH.start);
-        let place = Aad::from(index.to_le_bytes());
-        session
-            .key
-            .open_in_place(nonce(&head[COUNTER]), place, content)
-            .ok()?;
-        if is_new {
-            lock(&self.sessions.known).insert(id, session.key.clone());
+        if self.last.as_ref().is_none_or(|it| it.id != id) {
+            self.last = self.sessions.find(id, sector, index);
         }
+        self.last.as_ref()?.open(sector, index)?;
         let length = u16::from_le_bytes(sector[LENGTH].try_into().ok()?);
         Some(usize::from(length).min(DATA_BYTES))
     }
@@ -190,7 +213,7 @@ mod tests {
     #[test]
     fn session_ends_before_its_counter_repeats() {
         let random: Randomness = Arc::new(|it| aws_lc_rs::rand::fill(it).unwrap());
-        let sessions = Sessions::new(&[1; 32], Cipher::Aes, random);
+        let sessions = Sessions::new(&[[1; KEY_BYTES].into()], Cipher::Aes, random);
         let first = sessions.reserve(u32::MAX as usize - 3);
         let second = sessions.reserve(3);
         let third = sessions.reserve(1);

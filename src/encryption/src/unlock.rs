@@ -7,6 +7,7 @@ use gnatsd_core::auth::StoreKeys;
 use gnatsd_core::quote::Printable;
 use gnatsd_streams::interface::{Disk, KEY_FILES, LACKS_KEY, STORE_DIRECTORY};
 
+use crate::changes;
 use crate::files::{self, Files};
 use crate::go_files::GoFiles;
 use crate::key_file::{Refusal, Secrets};
@@ -21,7 +22,7 @@ const PIECE_BYTES: usize = 2048 * DATA_BYTES;
 /// Most bytes of a key file.
 const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Number of failed reads after which a key file counts as damaged.
+/// Number of failed reads after which a start goes on without a key file.
 const READ_ATTEMPTS: usize = 3;
 
 /// How a store is opened.
@@ -31,6 +32,16 @@ pub(crate) struct Terms {
     pub(crate) rounds: NonZeroU32,
     /// Whether the store gets the present key. Otherwise nothing is written.
     pub(crate) may_change: bool,
+}
+
+/// The content of one key file, or of both.
+#[derive(PartialEq)]
+struct Opened {
+    secrets: Secrets,
+    /// Whether only `prev_key` opens the secrets.
+    has_former_key: bool,
+    /// Whether a start can leave the files as they are.
+    is_current: bool,
 }
 
 /// The files of a store that is unlocked.
@@ -101,24 +112,40 @@ fn replace(
         .map_err(about(path))
 }
 
+/// Checks a store without key files.
+fn check_no_file_is_encrypted(disk: &dyn Disk) -> io::Result<()> {
+    for path in find_files(disk, STORE_DIRECTORY, &mut Vec::new())? {
+        if files::has_head(disk, &path).map_err(about(&path))? {
+            return Err(io::Error::other(
+                "the store is encrypted, but both key files are missing",
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Fails if [`encrypt_all`] would. After its first step, the store no longer opens without a key.
 fn check_plain_store(disk: &dyn Disk) -> io::Result<()> {
     let (mut growth, mut largest) = (0, 0);
-    let mut piece = Vec::new();
+    let mut lengths = Vec::new();
     for path in find_files(disk, STORE_DIRECTORY, &mut Vec::new())? {
         let length = disk.length(&path).map_err(about(&path))?;
+        growth += files::stored_length(length) - length;
+        largest = largest.max(length);
+        lengths.push((path, length));
+    }
+    // Each file exists twice for a moment.
+    if let lack @ 1.. = (growth + largest).saturating_sub(disk.free_bytes()?) {
+        return Err(io::Error::other(format!("the disk lacks {lack} bytes")));
+    }
+    let mut piece = Vec::new();
+    for (path, length) in lengths {
         piece.resize(PIECE_BYTES.min(length as usize), 0);
         for offset in (0..length).step_by(PIECE_BYTES) {
             disk.read(&path, offset, &mut piece).map_err(about(&path))?;
         }
-        growth += files::stored_length(length) - length;
-        largest = largest.max(length);
     }
-    // Each file exists twice for a moment.
-    match (growth + largest).saturating_sub(disk.free_bytes()?) {
-        0 => Ok(()),
-        lack => Err(io::Error::other(format!("the disk lacks {lack} bytes"))),
-    }
+    Ok(())
 }
 
 /// Encrypts all files that are still plain.
@@ -161,70 +188,81 @@ fn key_paths() -> [String; 2] {
     KEY_FILES.map(|it| format!("{STORE_DIRECTORY}/{it}"))
 }
 
-impl Terms {
-    /// Opens a key file. Also returns whether it has the present key and cipher.
-    fn read_key_file(
-        &self,
-        disk: &dyn Disk,
-        path: &str,
-    ) -> io::Result<Option<Result<(Secrets, bool), Refusal>>> {
-        let read = |length: u64| {
-            let mut file = vec![0; length.min(KEY_FILE_BYTES_MAX) as usize];
-            disk.read(path, 0, &mut file).map(|_| file)
-        };
-        let mut file = disk.length(path).and_then(read);
-        for _ in 1..READ_ATTEMPTS {
-            if file
-                .as_ref()
-                .is_err_and(|it| it.kind() != ErrorKind::NotFound)
-            {
-                disk.pause_after_read_error();
-                file = disk.length(path).and_then(read);
-            }
+/// Returns the bytes of a key file, if that exists.
+fn read_key_file(disk: &dyn Disk, path: &str) -> io::Result<Option<Vec<u8>>> {
+    let read = || match disk.length(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        length => {
+            let mut file = vec![0; length?.min(KEY_FILE_BYTES_MAX) as usize];
+            disk.read(path, 0, &mut file).map(|_| Some(file))
         }
-        let file = match file {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) if error.kind() == ErrorKind::InvalidData => Vec::new(),
-            file => file.map_err(about(path))?,
+    };
+    let mut file = read();
+    for _ in 1..READ_ATTEMPTS {
+        if file.is_err() {
+            disk.pause_after_read_error();
+            file = read();
+        }
+    }
+    file.map_err(about(path))
+}
+
+impl Terms {
+    fn open_key_file(&self, file: &[u8]) -> Result<Opened, Refusal> {
+        let open = |key, has_former_key: bool| {
+            let (secrets, has_cipher) = Secrets::open(file, key, self.keys.cipher)?;
+            Ok(Opened {
+                secrets,
+                has_former_key,
+                is_current: has_cipher && !has_former_key,
+            })
         };
-        let StoreKeys {
-            key,
-            previous,
-            cipher,
-        } = &self.keys;
-        Ok(Some(match (Secrets::open(&file, key, *cipher), previous) {
-            (Err(Refusal::WrongKey), Some(key)) => {
-                Secrets::open(&file, key, *cipher).map(|it| (it.0, false))
-            }
+        match (open(&self.keys.key, false), &self.keys.previous) {
+            (Err(Refusal::WrongKey), Some(key)) => open(key, true),
             (result, _) => result,
-        }))
+        }
     }
 
-    /// Returns the secrets of the store if it has any, and whether both files are up to date.
-    fn read_secrets(&self, disk: &dyn Disk) -> io::Result<Option<(Secrets, bool)>> {
-        let [first, second] = key_paths().map(|it| self.read_key_file(disk, &it));
-        let found = [first?, second?];
-        let is_current = matches!(&found, [Some(Ok(a)), Some(Ok(b))] if a.1 && a == b);
-        let (opened, refused): (Vec<_>, Vec<_>) =
-            found.into_iter().flatten().partition(Result::is_ok);
-        let secrets = opened
-            .into_iter()
-            .flatten()
-            .map(|it| it.0)
-            .max_by_key(|it| it.is_complete);
-        let text = match (secrets, refused.into_iter().filter_map(Result::err).max()) {
-            (_, Some(Refusal::LaterVersion)) => "the key file of the store is from a newer server",
-            (Some(secrets), _) => return Ok(Some((secrets, is_current))),
-            (None, None) => return Ok(None),
-            (None, Some(Refusal::WrongKey)) => {
-                let text = "the store is encrypted with another key than key and prev_key";
-                return Err(io::Error::new(LACKS_KEY, text));
+    /// Returns the secrets of the store, if it has key files. One of the two is enough, because a
+    /// data key is used only after both have it.
+    fn read_secrets(&self, disk: &dyn Disk) -> io::Result<Option<Opened>> {
+        let (mut opened, mut refusal, mut bad_block) = (Vec::new(), None, None);
+        for path in key_paths() {
+            match read_key_file(disk, &path).map(|it| Some(self.open_key_file(&it?))) {
+                Ok(None) => {}
+                Ok(Some(Ok(file))) => opened.push(file),
+                Ok(Some(Err(reason))) => refusal = refusal.max(Some(reason)),
+                Err(error) if error.kind() == ErrorKind::InvalidData => bad_block = Some(error),
+                Err(error) => return Err(error),
             }
-            (None, Some(Refusal::Damaged)) => {
-                "both key files of the store are damaged or unreadable"
+        }
+        let are_equal = matches!(&opened[..], [first, second] if first == second);
+        let progress = |it: &Opened| (it.secrets.changes(), it.secrets.is_complete);
+        // Of two files with the same progress, the first one was written last.
+        let newest = opened.into_iter().rev().max_by_key(progress);
+        let lacks_key = |text| io::Error::new(LACKS_KEY, text);
+        let changes = changes::read(disk).map_err(about(STORE_DIRECTORY))?;
+        Err(match (newest, bad_block, refusal) {
+            (.., Some(Refusal::LaterVersion)) => {
+                io::Error::other("the key file of the store is from a newer server")
             }
-        };
-        Err(io::Error::other(text))
+            (Some(mut newest), ..) if newest.secrets.changes() >= changes => {
+                newest.is_current &= are_equal;
+                return Ok(Some(newest));
+            }
+            (_, Some(error), _) => error,
+            (.., Some(Refusal::WrongKey)) => {
+                lacks_key("the store is encrypted with another key than key and prev_key")
+            }
+            (Some(_), ..) => lacks_key(
+                "the key files are from before the last change of the key, so put the newest ones \
+                 back",
+            ),
+            (.., Some(Refusal::Damaged)) => {
+                io::Error::other("both key files of the store are damaged")
+            }
+            (None, None, None) => return Ok(None),
+        })
     }
 
     /// Writes both key files, one after the other.
@@ -240,45 +278,51 @@ impl Terms {
         Ok(())
     }
 
-    /// Returns the secrets for a store without a key file.
-    fn new_secrets(&self, disk: &dyn Disk, go: &GoFiles) -> io::Result<Secrets> {
-        for path in find_files(disk, STORE_DIRECTORY, &mut Vec::new())? {
-            if files::has_head(disk, &path).map_err(about(&path))? {
-                return Err(io::Error::other(
-                    "the store is encrypted, but both key files are missing",
-                ));
+    /// Makes both key files and the mark durable. On a full disk, this uses the reserve.
+    fn commit(&self, disk: &dyn Disk, secrets: &Secrets, is_current: bool) -> io::Result<()> {
+        gnatsd_streams::with_spare_room(disk, || {
+            match is_current {
+                // A killed server may have renamed the files without this sync.
+                true => (disk.sync_directory(STORE_DIRECTORY)).map_err(about(STORE_DIRECTORY))?,
+                false => self.write_secrets(disk, secrets)?,
             }
-        }
-        Ok(Secrets::new(go.working_keys(disk)?, &self.random))
+            changes::write(disk, secrets.changes()).map_err(about(STORE_DIRECTORY))
+        })
+    }
+
+    fn files(&self, secrets: &Secrets) -> Files {
+        let random = self.random.clone();
+        Files::new(Sessions::new(&secrets.data_keys, self.keys.cipher, random))
     }
 
     /// Gives the store the present key, and encrypts what is still plain.
-    fn complete(
-        &self,
-        disk: &dyn Disk,
-        own: &Files,
-        secrets: &mut Secrets,
-        is_current: bool,
-    ) -> io::Result<()> {
-        let written = match is_current {
-            // A killed server may have renamed the files without this sync.
-            true => (disk.sync_directory(STORE_DIRECTORY)).map_err(about(STORE_DIRECTORY)),
-            false => self.write_secrets(disk, secrets),
-        };
-        match written {
+    fn complete(&self, disk: &dyn Disk, opened: Opened) -> io::Result<Files> {
+        let mut secrets = opened.secrets;
+        if opened.has_former_key {
+            secrets.add_data_key(&self.random);
+        }
+        match self.commit(disk, &secrets, opened.is_current) {
             // Only a running server can make room.
             Err(error) if error.kind() == ErrorKind::StorageFull && secrets.is_complete => {
-                log::error!("The key files are not up to date, so keep any prev_key: {error}");
-                return Ok(());
+                log::error!(
+                    "The key files are not up to date, so a change of the key is not in effect. \
+                     Keep any prev_key, make room, and restart: {error}"
+                );
+                // A key file may lack the data keys that the mark does not count. The last one
+                // that it counts moves to the end, and is thus used for writing.
+                let counted = changes::read(disk)?.min(secrets.changes());
+                secrets.data_keys[counted..].rotate_left(1);
+                return Ok(self.files(&secrets));
             }
             written => written?,
         }
+        let own = self.files(&secrets);
         if !secrets.is_complete {
-            encrypt_all(disk, own).map_err(|error| {
+            encrypt_all(disk, &own).map_err(|error| {
                 io::Error::other(format!("the store cannot be encrypted: {error}"))
             })?;
             secrets.is_complete = true;
-            self.write_secrets(disk, secrets)?;
+            self.write_secrets(disk, &secrets)?;
         }
         log::info!(
             "JetStream encrypts its store with {}",
@@ -287,42 +331,54 @@ impl Terms {
         if self.keys.previous.is_some() {
             log::info!("The store has its new key, and no longer needs prev_key");
         }
-        Ok(())
+        Ok(own)
+    }
+
+    /// Creates the first secrets of a store that has no key files. They are not yet on disk.
+    fn begin(&self, disk: &dyn Disk) -> io::Result<Opened> {
+        check_plain_store(disk).map_err(|error| {
+            io::Error::other(format!(
+                "the store cannot be encrypted, and still opens without a key: {error}"
+            ))
+        })?;
+        // An emptied store can have kept its mark.
+        changes::write(disk, 0).map_err(about(STORE_DIRECTORY))?;
+        Ok(Opened {
+            secrets: Secrets::new(&self.random),
+            has_former_key: false,
+            is_current: false,
+        })
     }
 
     pub(crate) fn unlock(&self, disk: &dyn Disk) -> io::Result<Unlocked> {
         let mut go = GoFiles::new(&self.keys);
-        let (mut secrets, is_current) = match self.read_secrets(disk)? {
-            Some(found) => found,
-            // A mistyped key must not become that of the store, so this comes before any write.
-            None if self.may_change => {
-                let secrets = self.new_secrets(disk, &go)?;
-                check_plain_store(disk).map_err(|error| {
-                    io::Error::other(format!(
-                        "the store cannot be encrypted, and still opens without a key: {error}"
-                    ))
-                })?;
-                (secrets, false)
-            }
+        let mut opened = match self.read_secrets(disk)? {
+            Some(opened) => opened,
             None => {
-                return self
-                    .new_secrets(disk, &go)
-                    .map(|_| Unlocked { own: None, go });
+                check_no_file_is_encrypted(disk)?;
+                // A mistyped key must not become that of the store, so this comes before any write.
+                go.check_keys(disk)?;
+                if !self.may_change {
+                    return Ok(Unlocked { own: None, go });
+                }
+                self.begin(disk)?
             }
         };
-        go.add_keys(&secrets.go_keys);
-        let own = Files::new(Sessions::new(
-            &*secrets.data_key,
-            self.keys.cipher,
-            self.random.clone(),
-        ));
-        if !self.may_change && !secrets.is_complete {
-            return Err(io::Error::other(
-                "the encryption of the store is unfinished, so start the server first",
-            ));
-        } else if self.may_change {
-            self.complete(disk, &own, &mut secrets, is_current)?;
+        let go_keys = &mut opened.secrets.go_keys;
+        for key in go.used_keys(disk, go_keys) {
+            go_keys.push(key);
+            opened.is_current = false;
         }
+        go.add_keys(go_keys);
+        let own = match (self.may_change, opened.secrets.is_complete) {
+            (true, _) => self.complete(disk, opened)?,
+            (false, true) => self.files(&opened.secrets),
+            (false, false) => {
+                return Err(io::Error::other(
+                    "the encryption of the store is unfinished, so start the server first",
+                ));
+            }
+        };
         Ok(Unlocked { own: Some(own), go })
     }
 }

@@ -63,6 +63,6 @@ mod tasks;
 
 pub use consensus::pledge_in;
 pub use files::rescue::request_rescue;
-pub use files::{Check, check, rename_account};
-pub use go_format::go_checksum;
+pub use files::{Check, check, rename_account, with_spare_room};
+pub use go_format::{Clearance, go_checksum, judge_old_files};
 pub use server::{DryRunMember, Streams, dry_run};

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 import old_jwts
 
 # Last version of nats-py whose source package contains the tests.
-VERSION = "2.14.0"
+VERSION = "2.14.1"
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 FIXTURES = ROOT / "tests/clients/python"

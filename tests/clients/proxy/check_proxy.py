@@ -94,7 +94,8 @@ def check_server(command: list[str], folder: pathlib.Path, mode: str) -> None:
         websocket_tls = f"tls {{ {files} }}"
     configuration = folder / "server.conf"
     configuration.write_text(
-        f'proxy_protocol: true\ndebug: true\n{client_tls}\nwebsocket {{ listen: "127.0.0.1:-1", {websocket_tls} }}\n'
+        f'proxy_protocol: true\ndebug: true\n{client_tls}\n'
+        f'websocket {{ listen: "127.0.0.1:-1", proxy_protocol: true, {websocket_tls} }}\n'
     )
     with Server([*command, "-c", str(configuration)]) as server:
         while not (found := re.search(r"websocket clients on \S+:(\d+)\s", server.log())):

@@ -59,11 +59,11 @@ fn expect_secrets(client: &mut RawClient) {
     );
 }
 
-fn conf(store: &Store, keys: &str) -> String {
+pub(super) fn conf(store: &Store, keys: &str) -> String {
     format!("jetstream {{ store_dir: {:?}, {keys} }}", store.0.path())
 }
 
-fn start(store: &Store, keys: &str) -> Server {
+pub(super) fn start(store: &Store, keys: &str) -> Server {
     Server::with(Driver::Epoll)
         .monitor()
         .conf(&conf(store, keys))
@@ -166,4 +166,52 @@ fn members_get_their_own_keys_one_by_one() {
         expect_secrets(&mut login(server, ""));
         assert!(!shows_secrets(members.store(at)));
     }
+}
+
+#[test]
+fn key_files_from_before_a_change_serve_nothing_and_destroy_nothing() {
+    let store = Store::new();
+    drop(start(&store, KEY));
+    let key_files = || {
+        let all = files(store.0.path()).into_iter();
+        Vec::from_iter(all.filter(|it| it.0.ends_with("key") || it.0.ends_with("key-copy")))
+    };
+    let put = |files: &[(PathBuf, Vec<u8>)]| {
+        for (path, content) in files {
+            std::fs::write(path, content).unwrap();
+        }
+    };
+    let old = key_files();
+    let keys = "key: new, prev_key: secret-key";
+    fill_with_secrets(&mut login(&start(&store, keys), ""), 1);
+    let new = key_files();
+    put(&old);
+    let server = start(&store, keys);
+    server.wait_log("from before the last change of the key", TIMEOUT);
+    assert_eq!(server.http("/healthz").status, 503);
+    put(&new);
+    server.wait_healthy();
+    expect_secrets(&mut login(&server, ""));
+}
+
+#[test]
+fn member_that_cannot_open_its_store_joins_without_a_restart() {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let mut all = start_with(&members, KEY);
+    fill_with_secrets(&mut login(&all[0], ""), 3);
+    all[2].kill();
+    let own = members.store(2).join("jetstream/$G/streams-gnatsd");
+    let places = ["key", "key-copy"].map(|it| (own.join(it), members.store(2).join(it)));
+    for (right, wrong) in &places {
+        std::fs::rename(right, wrong).unwrap();
+    }
+    all[2] = members.member(2).conf(&members.conf(2, KEY, "")).start();
+    all[2].wait_log("both key files are missing", TIMEOUT);
+    all[2].wait_routes(2);
+    for (right, wrong) in &places {
+        std::fs::rename(wrong, right).unwrap();
+    }
+    all[2].wait_healthy();
+    all[2].move_leader("S", 2);
+    expect_secrets(&mut login(&all[2], ""));
 }

@@ -107,8 +107,7 @@ fn client_behind_a_leaf_needs_the_consent() {
 }
 
 /// A source, a mirror or a restore needs the right to define the stream, and not that for its
-/// subjects. The target of a schedule needs none, as in nats-server: `allow_msg_schedules` lets
-/// each publisher of a stream reach its other subjects.
+/// subjects.
 #[test]
 fn other_ways_need_the_right_for_their_message_or_request() {
     on_shards(&[2], |driver, cores| {

@@ -29,7 +29,7 @@ use tempfile::TempDir;
 use super::leaves::{hub_conf, leaf_conf, wait_leaves};
 use super::{metrics, wait_state};
 use crate::callout;
-use crate::jetstream::{fill, login, request};
+use crate::jetstream::{fill, login, old_files, request};
 use crate::operator::{self, A, push, try_push};
 use crate::reload::{reload, reload_fails};
 use watched::{Effect, Watched};
@@ -50,7 +50,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 53] = [
+const CASES: [(&str, Case); 54] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -62,6 +62,7 @@ const CASES: [(&str, Case); 53] = [
         unserved(cause, "", "tpm { keys_file: k }")
     }),
     ("store_unreadable", store_unreadable),
+    ("plain_files", plain_files),
     ("streams_loading", streams_loading),
     ("streams_failed", streams_failed),
     ("member_superseded", rescue::superseded),
@@ -214,7 +215,7 @@ fn unserved(cause: &str, beside: &str, inside: &str) {
     watched.expect_end(cause);
 }
 
-/// The cause lasts until a restart.
+/// The syncs fail as long as the process runs.
 fn store_unreadable(cause: &str) {
     let store = filled_store();
     let conf = streams_in(&store, "");
@@ -222,6 +223,16 @@ fn store_unreadable(cause: &str) {
     watched.expect(cause, Effect::Down);
     drop(watched);
     Watched::start(with_conf(&conf)).expect_healthy();
+}
+
+fn plain_files(cause: &str) {
+    let store = old_files::plain_store();
+    let conf = streams_in(&store, "key: sixteen-or-longer");
+    let watched = Watched::start(with_conf(&conf));
+    assert_eq!(watched.get("/healthz").status, 503, "the first answer");
+    watched.expect(cause, Effect::StreamDown);
+    assert!(old_files::remove_imported(&conf).0);
+    watched.expect_end(cause);
 }
 
 fn streams_loading(cause: &str) {

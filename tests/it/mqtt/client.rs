@@ -3,34 +3,34 @@
 use gnatsd_support::{RawClient, Server, TIMEOUT};
 
 /// CONNACK for a new session.
-pub(super) const ACCEPTED: [u8; 4] = [0x20, 2, 0, 0];
+pub(crate) const ACCEPTED: [u8; 4] = [0x20, 2, 0, 0];
 /// CONNACK for a session that the server has kept.
-pub(super) const RESUMED: [u8; 4] = [0x20, 2, 1, 0];
+pub(crate) const RESUMED: [u8; 4] = [0x20, 2, 1, 0];
 
 // Flags of CONNECT.
-pub(super) const CLEAN: u8 = 0x02;
-pub(super) const WILL: u8 = 0x04;
-pub(super) const WILL_QOS_1: u8 = 0x08;
-pub(super) const WILL_RETAINED: u8 = 0x20;
-pub(super) const LOGIN: u8 = 0xc0;
+pub(crate) const CLEAN: u8 = 0x02;
+pub(crate) const WILL: u8 = 0x04;
+pub(crate) const WILL_QOS_1: u8 = 0x08;
+pub(crate) const WILL_RETAINED: u8 = 0x20;
+pub(crate) const LOGIN: u8 = 0xc0;
 
 // Flags of PUBLISH.
-pub(super) const RETAINED: u8 = 0x01;
-pub(super) const QOS_1: u8 = 0x02;
-pub(super) const QOS_2: u8 = 0x04;
-pub(super) const REPEATED: u8 = 0x08;
+pub(crate) const RETAINED: u8 = 0x01;
+pub(crate) const QOS_1: u8 = 0x02;
+pub(crate) const QOS_2: u8 = 0x04;
+pub(crate) const REPEATED: u8 = 0x08;
 
 // First bytes of acknowledgements.
-pub(super) const PUBACK: u8 = 0x40;
-pub(super) const PUBREC: u8 = 0x50;
-pub(super) const PUBREL: u8 = 0x62;
-pub(super) const PUBCOMP: u8 = 0x70;
+pub(crate) const PUBACK: u8 = 0x40;
+pub(crate) const PUBREC: u8 = 0x50;
+pub(crate) const PUBREL: u8 = 0x62;
+pub(crate) const PUBCOMP: u8 = 0x70;
 
-pub(super) fn text(text: &str) -> Vec<u8> {
+pub(crate) fn text(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }
 
-pub(super) fn packet(first: u8, body: &[u8]) -> Vec<u8> {
+pub(crate) fn packet(first: u8, body: &[u8]) -> Vec<u8> {
     let (mut bytes, mut len) = (vec![first], body.len());
     while len > 127 {
         bytes.push(len as u8 | 0x80);
@@ -39,7 +39,7 @@ pub(super) fn packet(first: u8, body: &[u8]) -> Vec<u8> {
     [&bytes[..], &[len as u8], body].concat()
 }
 
-pub(super) fn publish(topic: &str, payload: &str) -> Vec<u8> {
+pub(crate) fn publish(topic: &str, payload: &str) -> Vec<u8> {
     packet(0x30, &[&text(topic), payload.as_bytes()].concat())
 }
 
@@ -50,7 +50,7 @@ fn open(server: &Server) -> RawClient {
 
 /// Reads a packet with less than 128 bytes. Returns its first byte and its body.
 #[track_caller]
-pub(super) fn next_packet(device: &mut RawClient) -> (u8, Vec<u8>) {
+pub(crate) fn next_packet(device: &mut RawClient) -> (u8, Vec<u8>) {
     let head = device.bytes(2);
     assert!(head[1] < 128, "{head:x?}");
     (head[0], device.bytes(head[1].into()))
@@ -59,7 +59,7 @@ pub(super) fn next_packet(device: &mut RawClient) -> (u8, Vec<u8>) {
 /// Connects with MQTT 5 and without Clean Start. A will has its delay in seconds, is retained on
 /// `gone/<id>`, and has the id as its payload. Returns whether the session was present.
 #[track_caller]
-pub(super) fn connect_5(
+pub(crate) fn connect_5(
     server: &Server,
     id: &str,
     expiry_s: u8,
@@ -91,7 +91,7 @@ pub(super) fn connect_5(
 
 /// Subscribes with MQTT 5, and expects that the `qos` is granted.
 #[track_caller]
-pub(super) fn subscribe_5(device: &mut RawClient, filter: &str, qos: u8) {
+pub(crate) fn subscribe_5(device: &mut RawClient, filter: &str, qos: u8) {
     device.send(packet(
         0x82,
         &[&[0, 7, 0][..], &text(filter), &[qos]].concat(),
@@ -100,7 +100,7 @@ pub(super) fn subscribe_5(device: &mut RawClient, filter: &str, qos: u8) {
 }
 
 /// Sends CONNECT, whose payload has the `fields`.
-pub(super) fn send_connect(
+pub(crate) fn send_connect(
     server: &Server,
     flags: u8,
     keep_alive_s: u8,
@@ -113,7 +113,7 @@ pub(super) fn send_connect(
     device
 }
 
-pub(super) fn device(server: &Server, flags: u8, fields: &[&str]) -> RawClient {
+pub(crate) fn device(server: &Server, flags: u8, fields: &[&str]) -> RawClient {
     let mut device = send_connect(server, CLEAN | flags, 0, fields);
     device.expect(ACCEPTED);
     device
@@ -121,7 +121,7 @@ pub(super) fn device(server: &Server, flags: u8, fields: &[&str]) -> RawClient {
 
 /// Connects with a persistent session, and expects the `connack`.
 #[track_caller]
-pub(super) fn persistent(server: &Server, id: &str, connack: [u8; 4]) -> RawClient {
+pub(crate) fn persistent(server: &Server, id: &str, connack: [u8; 4]) -> RawClient {
     let mut device = send_connect(server, 0, 0, &[id]);
     device.expect(connack);
     device
@@ -129,38 +129,38 @@ pub(super) fn persistent(server: &Server, id: &str, connack: [u8; 4]) -> RawClie
 
 /// Sends DISCONNECT, and waits until the server has closed the connection.
 #[track_caller]
-pub(super) fn disconnect(mut device: RawClient) {
+pub(crate) fn disconnect(mut device: RawClient) {
     device.send([0xe0, 0]);
     device.expect_closed();
 }
 
 /// Asks for a filter with this `qos`, and expects the `code`.
 #[track_caller]
-pub(super) fn subscribe(device: &mut RawClient, filter: &str, qos: u8, code: u8) {
+pub(crate) fn subscribe(device: &mut RawClient, filter: &str, qos: u8, code: u8) {
     device.send(packet(0x82, &[&[0, 7][..], &text(filter), &[qos]].concat()));
     device.expect([0x90, 3, 0, 7, code]);
 }
 
 /// Shows that nothing has arrived.
 #[track_caller]
-pub(super) fn ping(device: &mut RawClient) {
+pub(crate) fn ping(device: &mut RawClient) {
     device.send([0xc0, 0]);
     device.expect([0xd0, 0]);
 }
 
-pub(super) fn ack(first: u8, id: u16) -> Vec<u8> {
+pub(crate) fn ack(first: u8, id: u16) -> Vec<u8> {
     packet(first, &id.to_be_bytes())
 }
 
 /// Returns a PUBLISH whose `flags` have QoS 1 or 2.
-pub(super) fn publish_with_id(flags: u8, id: u16, topic: &str, payload: &str) -> Vec<u8> {
+pub(crate) fn publish_with_id(flags: u8, id: u16, topic: &str, payload: &str) -> Vec<u8> {
     let body = [&text(topic), &id.to_be_bytes()[..], payload.as_bytes()];
     packet(0x30 | flags, &body.concat())
 }
 
 /// Publishes with QoS 1 or 2, and waits for the last acknowledgement.
 #[track_caller]
-pub(super) fn store(device: &mut RawClient, flags: u8, topic: &str, payload: &str) {
+pub(crate) fn store(device: &mut RawClient, flags: u8, topic: &str, payload: &str) {
     device.send(publish_with_id(flags, 1, topic, payload));
     if flags & QOS_2 == 0 {
         return device.expect(ack(PUBACK, 1));
@@ -173,7 +173,7 @@ pub(super) fn store(device: &mut RawClient, flags: u8, topic: &str, payload: &st
 /// Reads a PUBLISH with QoS 1 or 2 and less than 128 bytes. Returns its flags, its identifier, and
 /// its topic and payload with a blank between them.
 #[track_caller]
-pub(super) fn next_delivery(device: &mut RawClient) -> (u8, u16, String) {
+pub(crate) fn next_delivery(device: &mut RawClient) -> (u8, u16, String) {
     let (first, body) = next_packet(device);
     assert_eq!(first >> 4, 3, "{body:x?}");
     let (topic, rest) = body[2..].split_at(body[1].into());
@@ -184,7 +184,7 @@ pub(super) fn next_delivery(device: &mut RawClient) -> (u8, u16, String) {
 
 /// Expects a [delivery](next_delivery), and returns its identifier.
 #[track_caller]
-pub(super) fn receive(device: &mut RawClient, flags: u8, message: &str) -> u16 {
+pub(crate) fn receive(device: &mut RawClient, flags: u8, message: &str) -> u16 {
     let (found_flags, id, found) = next_delivery(device);
     assert_eq!((&*found, found_flags), (message, flags));
     id
@@ -192,7 +192,7 @@ pub(super) fn receive(device: &mut RawClient, flags: u8, message: &str) -> u16 {
 
 /// Acknowledges a delivery with QoS 2.
 #[track_caller]
-pub(super) fn complete(device: &mut RawClient, id: u16) {
+pub(crate) fn complete(device: &mut RawClient, id: u16) {
     device.send(ack(PUBREC, id));
     device.expect(ack(PUBREL, id));
     device.send(ack(PUBCOMP, id));

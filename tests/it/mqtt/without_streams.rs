@@ -9,6 +9,7 @@ use super::builder;
 use super::client::{
     ACCEPTED, CLEAN, LOGIN, WILL, device, packet, ping, publish, send_connect, subscribe, text,
 };
+use crate::reload::{reload, reload_fails};
 
 fn start(driver: Driver, conf: &str) -> Server {
     builder(driver, "", conf).start()
@@ -135,4 +136,20 @@ fn what_would_not_be_kept_or_is_malformed_closes_only_its_connection() {
         server.wait_log_since(mark, reason, TIMEOUT);
     }
     ping(&mut watcher);
+}
+
+#[test]
+fn port_for_devices_gives_no_user_the_direction_that_its_list_leaves_out() {
+    let users = |more| {
+        format!(
+            "authorization {{ users: [{{user: a, pass: p, permissions {{ subscribe: news, {more} }} }}] }}"
+        )
+    };
+    let server = Server::with(Driver::Epoll).conf(&users("")).start();
+    let with_port = |more| users(more) + "\nmqtt { listen: '127.0.0.1:-1' }";
+    reload_fails(&server, &with_port(""), "to deny all add: publish: []");
+    reload(&server, &with_port("publish: []"));
+    let mut client = server.login(r#"{"verbose":false,"user":"a","pass":"p"}"#);
+    client.send("PUB door 0\r\n\r\n");
+    assert!(client.line().contains("Permissions Violation"));
 }

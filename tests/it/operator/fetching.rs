@@ -135,5 +135,13 @@ fn cache_serves_its_accounts_after_a_restart_without_the_source() {
 
     std::fs::remove_file(of_full.path().join(format!("{}.jwt", A.id()))).unwrap();
     let source = start(&full_conf);
-    start(&conf_for(&source)).wait_log("its source no longer has it", TIMEOUT);
+    let cache = start(&conf_for(&source));
+    cache.wait_log("is closed, because its source no longer has it", TIMEOUT);
+    wait_until(TIMEOUT, "the cache refuses the account", || {
+        A.knock(&cache).line() != "PONG"
+    });
+    push(&source, &A.jwt(json!({})));
+    wait_until(TIMEOUT, "the cache has the account again", || {
+        A.knock(&cache).line() == "PONG"
+    });
 }

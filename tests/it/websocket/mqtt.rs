@@ -2,8 +2,11 @@
 
 use std::io::Write;
 
+use gnatsd_support::certs::Subject;
 use gnatsd_support::wire::MaybeTlsStream;
-use gnatsd_support::{Authority, Driver, Server, TIMEOUT, both_drivers, wait_until};
+use gnatsd_support::{
+    Authority, Driver, RawClient, Server, TIMEOUT, TlsClient, both_drivers, wait_until,
+};
 use serde_json::json;
 use tungstenite::protocol::frame::FrameSocket;
 
@@ -115,13 +118,53 @@ fn the_response_names_an_offered_subprotocol() {
 }
 
 #[test]
-fn only_the_login_of_the_mqtt_block_applies() {
-    let web = "authorization { token: web }, token_cookie: t, same_origin: true";
-    let server = builder(Driver::Epoll, web, &mqtt("authorization { token: own }")).start();
-    let code = |fields, login| Device::open(&server, fields, login).1;
-    assert_eq!(code("", &["any", "own"]), 0);
-    assert_eq!(code("", &["any", "web"]), NOT_AUTHORIZED);
-    assert_eq!(code("Cookie: t=own\r\n", &[]), NOT_AUTHORIZED);
+fn the_login_of_the_websocket_port_comes_before_that_of_the_mqtt_block() {
+    let [web, own] = ["web", "own"].map(|it| format!("authorization {{ token: {it} }}"));
+    for (of_port, of_block, admitted) in
+        [(&*web, "", "web"), (&web, &own, "web"), ("", &own, "own")]
+    {
+        let keys = format!("token_cookie: t, same_origin: true, {of_port}");
+        let server = builder(Driver::Epoll, &keys, &mqtt(of_block)).start();
+        let code = |fields: &str, login: &[&str]| Device::open(&server, fields, login).1;
+        for token in ["web", "own"] {
+            assert_eq!(code("", &["any", token]) == 0, token == admitted, "{token}");
+        }
+        assert_eq!(code("", &[]), NOT_AUTHORIZED);
+        assert_eq!(
+            code(&format!("Cookie: t={admitted}\r\n"), &[]),
+            NOT_AUTHORIZED
+        );
+    }
+}
+
+#[test]
+fn a_new_login_of_the_websocket_port_closes_only_its_own_devices() {
+    let server = builder(Driver::Epoll, "", &mqtt("")).start();
+    let port = server.varz()["mqtt"]["port"].as_u64().unwrap() as u16;
+    let over_tcp = |id: &str| {
+        let mut device = RawClient::connect_without_info(([127, 0, 0, 1], port).into());
+        device.send(packet(
+            0x10,
+            &[&text("MQTT")[..], &[4, 2, 0, 0], &text(id)].concat(),
+        ));
+        device.expect([0x20, 2, 0, 0]);
+        device
+    };
+    let mut devices = vec![over_tcp("first")];
+    let (mut web, _) = Device::open(&server, "", &[]);
+    for token in ["one", "two"] {
+        let login = format!("authorization {{ token: {token} }}");
+        reload(&server, &conf(&login, &mqtt("")));
+        web.next(8);
+        devices.push(over_tcp(token));
+        for device in &mut devices {
+            device.send([0xc0, 0]);
+            device.expect([0xd0, 0]);
+        }
+        let (device, code) = Device::open(&server, "", &["any", token]);
+        assert_eq!(code, 0);
+        web = device;
+    }
 }
 
 #[test]
@@ -129,11 +172,59 @@ fn the_connection_type_is_mqtt_ws() {
     let users = "authorization { users: [{user: tcp, password: p, clients: [MQTT, WEBSOCKET]}
         {user: web, password: p, clients: MQTT_WS}] }";
     for (anonymous, expected) in [("tcp", NOT_AUTHORIZED), ("web", 0)] {
-        let rest = mqtt(&format!("no_auth_user: {anonymous}")) + users;
+        let rest = format!("{}{users}, no_auth_user: {anonymous}", mqtt(""));
         let server = builder(Driver::Epoll, "", &rest).start();
         let logins: [&[&str]; 3] = [&["web", "p"], &["tcp", "p"], &[]];
         let codes = logins.map(|login| Device::open(&server, "", login).1);
         assert_eq!(codes, [0, NOT_AUTHORIZED, expected]);
+    }
+}
+
+#[test]
+fn a_device_without_credentials_must_be_welcome_on_both_ports() {
+    let users =
+        "authorization { users: [{user: guest, password: p}, {user: sensor, password: p}] }";
+    let (guest, sensor) = ("no_auth_user: guest", "no_auth_user: sensor");
+    for (of_port, of_block, is_admitted) in [
+        ("", sensor, false),
+        (guest, "", false),
+        (guest, sensor, true),
+    ] {
+        let server = builder(Driver::Epoll, of_port, &(mqtt(of_block) + users)).start();
+        let (_device, code) = Device::open(&server, "", &[]);
+        assert_eq!(code == 0, is_admitted, "{of_port}, {of_block}");
+        if is_admitted {
+            assert_eq!(
+                server.connz("auth=1")["connections"][0]["authorized_user"],
+                "guest"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_port_that_maps_certificates_does_so_for_devices() {
+    let authority = Authority::new();
+    let tls = super::TLS.replace(" }", ", verify_and_map: true }");
+    let rest = mqtt("") + "authorization { users: [{user: 'a@test'}, {user: app, password: p}] }";
+    let server = with_certificates(builder(Driver::Epoll, &tls, &rest), &authority).start();
+    for (email, login, expected) in [
+        ("a@test", &[][..], 0),
+        ("b@test", &["app", "p"], NOT_AUTHORIZED),
+    ] {
+        let identity = authority.client(Subject {
+            common_name: "x",
+            emails: &[email],
+            ..Subject::default()
+        });
+        let tls = TlsClient::new(&authority).identity(&identity).config();
+        let mut wire = dial(address(&server), Some(&tls)).unwrap();
+        let request = request("").replace("GET /", "GET /mqtt");
+        wire.write_all(request.as_bytes()).unwrap();
+        read_head(&mut wire).unwrap();
+        let mut device = Device(FrameSocket::new(wire));
+        device.send(0x82, &connect(login));
+        assert_eq!(device.next(2), [0x20, 2, 0, expected]);
     }
 }
 

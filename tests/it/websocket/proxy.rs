@@ -51,7 +51,7 @@ fn address_of_the_client_appears_in_info_log_monitoring_and_events() {
     on_shards(&[1, 4], |driver, cores| {
         let accounts = "system_account: S\naccounts { S { users: [{user: s, pass: p}] }, \
                         A { users: [{user: a, pass: p}] } }";
-        let server = builder(driver, "", &format!("{ON}\n{accounts}"));
+        let server = builder(driver, ON, &format!("{ON}\n{accounts}"));
         let server = server.cores(cores).start();
         server.wait_log("PROXY protocol enabled for client connections", TIMEOUT);
         // A client without a header works as usual.
@@ -93,7 +93,7 @@ fn header_comes_before_tls() {
         let config = TlsClient::new(&authority).config();
         for first in ["false", "true", "\"20ms\""] {
             let tls = TLS.replace(" }", &format!(", timeout: 20, handshake_first: {first} }}"));
-            let server = builder(driver, TLS, &format!("{ON}\n{tls}"));
+            let server = builder(driver, &format!("{ON}, {TLS}"), &format!("{ON}\n{tls}"));
             let server = with_certificates(server, &authority).start();
             let mut client = RawClient::connect_without_info(server.address());
             client.send(header("[::ffff:192.0.2.1]:11"));
@@ -122,7 +122,7 @@ fn header_comes_before_tls() {
 #[test]
 fn damaged_and_slow_headers_are_refused() {
     both_drivers(|driver| {
-        let server = builder(driver, "handshake_timeout: \"300ms\"", ON).start();
+        let server = builder(driver, &format!("{ON}, handshake_timeout: \"300ms\""), ON).start();
         let mut damaged = server.bare_client();
         damaged.send("PROXY TCP4 1.1.1.1 \x1b[2J 1 2\r\n");
         damaged.expect_closed();
@@ -187,9 +187,9 @@ fn reload_switches_the_header_for_new_connections_of_each_port() {
             (client.line().starts_with("PONG"), head.contains(" 101 "))
         };
         assert_eq!(works(), (false, false));
-        reload("", ON);
+        reload(ON, ON);
         assert_eq!(works(), (true, true));
-        reload("proxy_protocol: false", ON);
+        reload("", ON);
         assert_eq!(works(), (true, false));
         let mut early = server.bare_client();
         reload(ON, "");

@@ -98,6 +98,11 @@ fn listen_on(cluster: &mut ClusterOptions, url: &str) -> Result<(), String> {
     let url = free
         .map_or_else(|| Url::parse(url), Ok)
         .map_err(|why| invalid_value(&Url::without_password(url), "cluster", why))?;
+    if url.requires_tls && cluster.tls.is_none() {
+        return Err(
+            "the URL of --cluster demands TLS, but the cluster has no tls block".to_owned(),
+        );
+    }
     (cluster.user, cluster.password) = match url.user {
         Some((user, Some(password))) => (user, password),
         Some((_, None)) => return Err("expected cluster password to be set".to_owned()),

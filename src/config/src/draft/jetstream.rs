@@ -72,18 +72,29 @@ impl JetStreamDraft {
     }
 }
 
-/// Returns a warning if the store has less protection than the options suggest.
+/// Returns a warning if the store has less protection than the options suggest. One that asks for
+/// another key gives the whole step, because a store opens only with the key that it has.
 fn key_warning(keys: &StoreKeys) -> Option<&'static str> {
     let key = keys.key.reveal();
-    let is_name = |name: &str| name.bytes().all(|it| it.is_ascii_uppercase() || it == b'_');
+    let is_name = |name: &str| {
+        let name = (name.strip_prefix('{').and_then(|it| it.strip_suffix('}'))).unwrap_or(name);
+        let is_letter = |it: u8| it.is_ascii_uppercase() || it == b'_';
+        name.bytes().all(|it| is_letter(it) || it.is_ascii_digit())
+    };
     if key.is_empty() {
         (keys.previous.is_some() || keys.cipher != Cipher::default())
             .then_some("jetstream has cipher or prev_key but no key, so the store is not encrypted")
     } else if key.strip_prefix('$').is_some_and(is_name) {
-        Some("The key of jetstream is the name of a variable: write that without quotes")
+        Some(
+            "The key of jetstream is public: it is the name of a variable, not its value. To use \
+             the value, write the name without quotes, and keep the quoted one as prev_key for one \
+             start, as in key: $NAME, prev_key: \"$NAME\"",
+        )
     } else {
-        (key.len() < KEY_BYTES_MIN)
-            .then_some("The key of jetstream is easy to guess: take 16 random characters or more")
+        (key.len() < KEY_BYTES_MIN).then_some(
+            "The key of jetstream is easy to guess: take 16 random characters or more, and keep \
+             the present key as prev_key for one start",
+        )
     }
 }
 

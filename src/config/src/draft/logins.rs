@@ -5,7 +5,7 @@ use gnatsd_core::auth::Secret;
 use gnatsd_core::position::Position;
 
 use super::permissions::Permissions;
-use crate::error::{LoginError, Reason};
+use crate::error::{ConfigError, LoginError, Reason};
 use crate::findings::{Findings, Positions};
 
 /// bcrypt costs high enough to trigger a warning, up to the maximum of 31.
@@ -100,8 +100,11 @@ impl Logins {
             findings.refuse(at, Reason::Login(LoginError::UserAndUsers));
         }
         let has_users = users.is_some() || self.authorization.callout.is_some();
-        if let Some((at, _)) = self.default.as_ref().filter(|_| !has_users) {
-            findings.ignore(at, "permissions without a list of users have no effect");
+        // After an error, a list may be missing that the file does have.
+        if let Some((at, _)) = self.default.as_ref().filter(|_| !has_users)
+            && findings.errors.is_empty()
+        {
+            findings.refuse(at, Reason::Login(LoginError::PermissionsWithoutUsers));
         }
     }
 
@@ -120,6 +123,17 @@ impl Logins {
         let default = self.default.iter_mut().map(|(_, default)| default);
         let of_users = self.users.iter_mut().map(|user| &mut user.permissions);
         default.chain(of_users).flatten()
+    }
+
+    /// Returns an error for each direction that the permissions in use deny by leaving it out.
+    /// The users must not be resolved yet.
+    pub(crate) fn left_out(&self) -> Vec<ConfigError> {
+        let is_default_used = self.authorization.callout.is_some()
+            || self.users.iter().any(|user| user.permissions.is_none());
+        let default = self.default_permissions().filter(|_| is_default_used);
+        let of_users = self.users.iter().flat_map(|user| &user.permissions);
+        let all = default.into_iter().chain(of_users);
+        all.flat_map(Permissions::left_out).collect()
     }
 
     /// Finalizes the user list of `account`, applying the default permissions to users that have

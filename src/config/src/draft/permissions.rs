@@ -8,6 +8,7 @@
 use gnatsd_core::permissions::{AccessLists, Entry, Responses, Rules};
 use gnatsd_core::position::Position;
 
+use crate::error::{ConfigError, PermissionError, Reason};
 use crate::findings::Findings;
 
 /// Parsed `permissions` block, with the details needed to warn about likely mistakes.
@@ -21,8 +22,6 @@ pub(crate) struct Permissions {
     missing: Vec<&'static str>,
     /// Keys (`publish` or `subscribe`) that allow everything despite having an empty `allow` list.
     allow_all: Vec<&'static str>,
-    /// Missing keys that allow everything only because the file has a port for MQTT.
-    opened: Vec<&'static str>,
 }
 
 impl Permissions {
@@ -40,12 +39,14 @@ impl Permissions {
         }
     }
 
-    /// Lets a missing list allow all subjects, because a file with a port for MQTT is written for
-    /// nats-server. Without that port the list would deny them, so this causes a warning.
-    pub(crate) fn allow_missing_lists_for_mqtt(&mut self) {
-        self.opened = self.deny_all.clone();
-        self.allow_missing_lists();
-        self.opened.retain(|key| !self.deny_all.contains(key));
+    /// Returns an error for each direction that is denied only because the block leaves it out.
+    pub(crate) fn left_out(&self) -> impl Iterator<Item = ConfigError> {
+        let keys = self.deny_all.iter();
+        keys.filter(|key| self.missing.contains(key))
+            .map(|key| ConfigError {
+                position: Some(self.position.clone()),
+                reason: Reason::Permission(PermissionError::LeftOut(key)),
+            })
     }
 
     /// Warns about missing or empty subject lists, which may not have the intended effect. `owner`
@@ -62,14 +63,6 @@ impl Permissions {
                 "permissions of {owner} name no subject to {}, which denies every one; to allow all add: {}",
                 verbs.join(" or "),
                 lines.join(", "),
-            );
-            findings.warn(&self.position, &text);
-        }
-        for key in &self.opened {
-            let text = format!(
-                "permissions of {owner} name no subject to {}, which allows every one in a file with a port for \
-                 MQTT; to deny all add: {key}: []",
-                verb(key)
             );
             findings.warn(&self.position, &text);
         }
@@ -158,7 +151,6 @@ impl PermissionsDraft {
             deny_all: Vec::new(),
             missing: Vec::new(),
             allow_all: Vec::new(),
-            opened: Vec::new(),
         };
         let answers = self.responses.is_some();
         // `allow_responses` alone does not limit subscriptions. Source: nats-server 2.x.

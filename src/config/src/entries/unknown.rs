@@ -4,16 +4,18 @@
 //! A key that seems to be a misspelled or misplaced login, permission or TLS option is an error.
 //! Without the option, the server could accept clients that it should refuse. A misspelled option
 //! for the address is an error, too, because the server would listen on all addresses.
+//! `protections` has the further options that must not get lost, such as the key of the store.
 
 use std::iter;
 
 use gnatsd_core::position::Position;
 
+use super::protections;
 use crate::block::Key;
 use crate::conf::{Entry, Map, Problem, Value};
 use crate::error::Reason;
 use crate::findings::Findings;
-use crate::spelling::{edits, letters, nearest};
+use crate::spelling::{edits, edits_max, is_behind_comma, is_close, letters, nearest};
 
 /// How to handle a configuration key that is neither a known option nor used as a variable.
 #[derive(Clone, Copy)]
@@ -176,6 +178,7 @@ impl Unknown {
                 other
                     .map(|&(name, home)| misspelled(name, Some(home)))
                     .or_else(|| self.contained(entry))
+                    .or_else(|| protections::misplaced(entry, &problem))
                     .or_else(|| without_value(entry))
             }
         };
@@ -184,6 +187,14 @@ impl Unknown {
             // `TOKEN: x` can be a variable that is no longer used, if another login is set.
             Some(
                 reason @ Reason::Misspelled {
+                    known:
+                        "user"
+                        | "username"
+                        | "password"
+                        | "pass"
+                        | "token"
+                        | "users"
+                        | "default_permissions",
                     home: Some("authorization"),
                     ..
                 },
@@ -290,39 +301,14 @@ fn find_inside<'a>(
     }
 }
 
-/// Returns whether `key` contains the option `name` after a comma or similar separator.
-///
-/// This catches values split by a line break (`user: der` followed by `ek,password: x`) and dotted
-/// keys borrowed from other formats (`authorization.user`).
-fn is_behind_comma(key: &str, name: &str) -> bool {
-    let ends = [',', ';', '{', '}', '[', ']', '\'', '"', '.'];
-    key.split(ends).skip(1).any(|part| part == name)
-}
-
-/// Returns whether two names differ only in characters such as `_` and `-`.
-fn is_same(key: &str, name: &str) -> bool {
-    letters(key).eq(letters(name))
-}
-
 /// Returns whether `key` is a likely misspelling or a common synonym of the option `name`.
 fn resembles(key: &str, name: &str) -> bool {
     edits(key, name) <= edits_max(name) || is_alias(key, name)
 }
 
-/// Returns whether `key` is a likely misspelling of `name`, an option from a different block. Short
-/// names must match exactly.
-fn is_close(key: &str, name: &str) -> bool {
-    is_same(key, name) || name.len() > 4 && edits(key, name) <= edits_max(name)
-}
-
 fn is_alias(key: &str, name: &str) -> bool {
     let mut aliases = ALIASES.iter().filter(|(_, meant)| *meant == name);
     aliases.any(|(alias, _)| letters(key).eq(alias.chars()))
-}
-
-/// Returns the maximum edit distance at which a key counts as a misspelling of `name`.
-fn edits_max(name: &str) -> usize {
-    if name.len() < 8 { 1 } else { 2 }
 }
 
 #[cfg(test)]

@@ -39,6 +39,8 @@ pub enum LoginError {
     Nkey,
     /// A user entry lists unknown connection types.
     ConnectionTypes(Vec<String>),
+    /// The block has permissions, but no list of users to which they could apply.
+    PermissionsWithoutUsers,
     /// `no_auth_user` is set, but there is no list of users.
     AnonymousWithoutUsers(String),
     /// `no_auth_user` is not in the list of users.
@@ -77,6 +79,10 @@ LoginError::PortBesideUsers(port, kind) => write!(f, "{port} authentication {kin
 LoginError::NkeyAndPassword => {
                 f.write_str("Nkey users do not take usernames or passwords")
             }
+            LoginError::PermissionsWithoutUsers => f.write_str(
+                "these permissions would restrict nobody: they apply only to a list of users in \
+                 the same block",
+            ),
             LoginError::Callout(text) => write!(f, "auth_callout {text}"),
             LoginError::Nkey => f.write_str("Not a valid public nkey for a user"),
             LoginError::ConnectionTypes(names) => write!(f, "invalid connection types {names:?}"),
@@ -107,6 +113,8 @@ pub enum PermissionError {
     Subject(String),
     /// A queue group pattern is invalid.
     Queue(String),
+    /// A plain list leaves out this direction, and the file has a port for MQTT.
+    LeftOut(&'static str),
 }
 
 impl fmt::Display for PermissionError {
@@ -121,6 +129,12 @@ impl fmt::Display for PermissionError {
                 write!(f, "Subject {subject:?} is not a valid subject")
             }
             PermissionError::Queue(queue) => write!(f, "queue {queue:?} is not a valid queue"),
+            PermissionError::LeftOut(key) => write!(
+                f,
+                "these permissions leave out {key:?}, which denies every subject, and a device of \
+                 MQTT 3.1.1 may not learn of that; to deny all add: {key}: [], or to allow all \
+                 add: {key}: \">\""
+            ),
         }
     }
 }

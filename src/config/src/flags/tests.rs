@@ -84,6 +84,7 @@ fn usage_is_that_of_gnatsd_with_further_flags() {
             "--test_reload",
             "--check-store",
             "--rename-account",
+            "--remove-imported",
             "--rescue",
             "--log_size_limit",
             "--logtime_utc",

@@ -283,7 +283,7 @@ pub(crate) const BLOCK: &[Opt<ClusterOptions>] = &[
     },
     Opt {
         keys: &["routes"],
-        about: "URLs of other servers in the cluster.",
+        about: "URLs of other servers in the cluster. `tls://` needs a `tls` block.",
         change: Change::Live,
         effect: Effect::Read(|cluster, entry, findings| {
             let value = &entry.value;

@@ -110,6 +110,23 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         flag: Some(Flag::new(
+            &["remove-imported", "remove_imported"],
+            ValueKind::Bool,
+            Section::Server,
+            "    --remove-imported",
+            "Remove the imported files of nats-server and exit",
+        )),
+        about: "Removes the files of each stream of nats-server that has been imported whole, and exits. \
+                gnatsd may be running, but nats-server must not. The exit code is 1 if a stream is kept.",
+        effect: Effect::Set(|draft, value| {
+            draft.request.remove_imported = bool(value)?;
+            draft.jetstream.is_enabled |= draft.request.remove_imported;
+            Ok(())
+        }),
+        ..Opt::NEW
+    },
+    Opt {
+        flag: Some(Flag::new(
             &["rescue"],
             ValueKind::Text,
             Section::Server,

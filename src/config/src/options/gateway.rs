@@ -344,7 +344,7 @@ pub(crate) const ENTRY: &[Opt<ClusterEntry>] = &[
     },
     Opt {
         keys: &["url", "urls"],
-        about: "URL of a member of that cluster, or a list of them. The scheme means nothing. A \
+        about: "URL of a member of that cluster, or a list of them. `tls://` needs a `tls` block. A \
                 login stands in front of the host, as in \
                 `nats://gate:s3cret@west.example.com:7222`.",
         change: Change::Live,

@@ -253,6 +253,8 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
             warns("K: ''\njetstream { key: $K }", "the store is not encrypted"),
             warns("jetstream { cipher: aes }", "the store is not encrypted"),
             warns("jetstream { key: short }", "easy to guess"),
+            warns("jetstream { key: short }", "the present key as prev_key"),
+            warns("jetstream { key: \"${KEY_2}\" }", "prev_key: \"$NAME\""),
             warns(
                 "jetstream { key: \"$JETSTREAM_STORE_KEY\" }",
                 "without quotes",

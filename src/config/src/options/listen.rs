@@ -107,8 +107,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["proxy_protocol"],
-        about: "Whether a load balancer may name the address of a TCP or WebSocket client in a PROXY header. \
-                Whoever reaches the port can then claim any address.",
+        about: "Whether a load balancer may name the address of a client in a PROXY header. \
+                Whoever reaches the port can then claim any address. `websocket` has a key of its own.",
         default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|draft, value| {

@@ -9,7 +9,7 @@ use crate::cli::ValueKind;
 use crate::draft::Draft;
 use crate::flag::{Flag, Section};
 #[cfg(test)]
-use crate::test_support::{fails, reads, warns};
+use crate::test_support::{fails, reads};
 use crate::values::{self, bool, int, path, positive_or, text};
 
 /// Logging options.
@@ -284,12 +284,23 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["trace_headers"],
-        effect: Effect::Missing("the trace shows payloads, too"),
+        about: "Whether the trace shows only the headers of messages, and no payloads. It also \
+                switches the trace on, unless `trace` is given.",
+        default: "false",
+        change: Change::Live,
+        is_unset: values::is_empty_or_0,
+        effect: Effect::Set(|draft, value| {
+            draft.options.traces_only_headers = bool(value)?;
+            Ok(())
+        }),
         #[cfg(test)]
-        tests: &[warns(
-            "trace_headers: true",
-            "\"trace_headers\" is not supported: ",
-        )],
+        tests: &[
+            reads("trace_headers: true", |o| o.trace && o.traces_only_headers),
+            reads("trace: false, trace_headers: true", |o| !o.trace),
+            reads("trace: true, trace_headers: false", |o| {
+                o.trace && !o.traces_only_headers
+            }),
+        ],
         ..Opt::NEW
     },
     Opt {

@@ -81,9 +81,7 @@ pub(crate) fn is_text(key: &str) -> bool {
 fn read_block(draft: &mut Draft, value: &Located, findings: &mut Findings) {
     if let Some((mut logins, positions)) = read(value, findings) {
         logins.check(&positions, findings);
-        for permissions in logins.all_permissions().filter(|_| draft.has_mqtt_port) {
-            permissions.allow_missing_lists_for_mqtt();
-        }
+        draft.left_out_directions = logins.left_out();
         logins.resolve(DEFAULT_ACCOUNT, findings);
         draft.logins = logins;
     }

@@ -7,7 +7,7 @@ use gnatsd_core::mqtt::MqttConfig;
 
 use super::{logins, port_logins, tls};
 use crate::block::{self, Change, Effect, Opt};
-use crate::conf::{Entry, Map};
+use crate::conf::Entry;
 use crate::draft::Draft;
 use crate::entries::{self, STRICT};
 use crate::error::{ConfigError, Reason};
@@ -19,9 +19,6 @@ use crate::values::{self, int, listen, port, positive_or, seconds_or_duration, t
 
 /// Warning about an `mqtt` block without a port.
 const NO_PORT: &str = "mqtt has no port, so MQTT clients cannot connect";
-/// Warning about a login that devices on the WebSocket port avoid.
-const WEBSOCKET_LOGIN: &str = "the login of the websocket block does not apply to MQTT clients on \
-                               that port: add authorization to the mqtt block";
 /// Largest number of replicas that a stream can have.
 const REPLICAS_MAX: u8 = 5;
 
@@ -114,6 +111,7 @@ pub(crate) const BLOCK: &[Opt<MqttOptions>] = &[
         change: Change::Live,
         inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
         effect: Effect::Read(|mqtt, entry, findings| {
+            mqtt.is_open_on_purpose = port_logins::asks_for_nothing(entry);
             mqtt.auth_timeout = port_logins::read("mqtt", &mut mqtt.authorization, entry, findings);
         }),
         #[cfg(test)]
@@ -355,15 +353,6 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     draft.mqtt_position = Some(entry.key_position.clone());
 }
 
-/// Returns whether a file has a valid `mqtt` block with a port.
-pub(crate) fn has_port(file: &Map) -> bool {
-    let (mut draft, mut findings) = (Draft::default(), Findings::default());
-    for entry in file.iter().filter(|it| it.key.eq_ignore_ascii_case("mqtt")) {
-        read_block(&mut draft, entry, &mut findings);
-    }
-    draft.options.mqtt.is_some()
-}
-
 /// Returns an error if the logins of the block do not fit the server's list of users.
 pub(crate) fn check_logins(draft: &Draft) -> Option<ConfigError> {
     let own = &draft.options.mqtt.as_ref()?.authorization;
@@ -373,16 +362,13 @@ pub(crate) fn check_logins(draft: &Draft) -> Option<ConfigError> {
     })
 }
 
-/// Warns if the `websocket` block has a user or token, and the `mqtt` block has no login.
-pub(crate) fn warn_of_websocket_login(draft: &Draft, findings: &mut Findings) {
-    let options = &draft.options;
-    if let (Some(mqtt), Some(websocket)) = (&options.mqtt, &options.websocket)
-        && let Some(position) = &draft.mqtt_position
-        && !websocket.authorization.is_open()
-        && mqtt.authorization.is_open()
-        && !mqtt.maps_certificates()
-    {
-        findings.warn(position, WEBSOCKET_LOGIN);
+/// Returns an error for each direction that a plain list leaves out, if there is a port for MQTT.
+/// nats-server allows that direction. Here it is denied, and a device would lose its messages
+/// without an error.
+pub(crate) fn check_permissions(draft: &Draft) -> Vec<ConfigError> {
+    match draft.options.mqtt {
+        Some(_) => draft.left_out_directions.clone(),
+        None => Vec::new(),
     }
 }
 
@@ -417,17 +403,34 @@ mod tests {
     }
 
     #[test]
-    fn a_login_that_only_websocket_has_causes_a_warning() {
-        let login = "authorization { token: t }";
-        for (web, mqtt, count) in [(login, "", 1), (login, login, 0), ("", "", 0)] {
-            let text = format!("ws {{ port: 1, no_tls: true, {web} }}, mqtt {{ port: 2, {mqtt} }}");
-            let found = warnings(&text).into_iter();
-            assert_eq!(
-                found
-                    .filter(|it| it.ends_with(super::WEBSOCKET_LOGIN))
-                    .count(),
-                count
-            );
+    fn a_direction_that_a_plain_list_leaves_out_is_refused() {
+        let file = |keys: &str| format!("authorization {{ {keys} }}\nmqtt {{ port: 1 }}");
+        let user =
+            |rules: &str| format!("users: [{{user: a, pass: p, permissions {{ {rules} }} }}]");
+        let default = "default_permissions { pub: x }";
+        for (keys, left_out) in [
+            (user("sub: x"), &["publish"][..]),
+            (user("pub: x, allow_responses: true"), &["subscribe"]),
+            (user(""), &["publish", "subscribe"]),
+            (
+                format!("{default}, users: [{{user: a, pass: p}}]"),
+                &["subscribe"],
+            ),
+            (format!("{default}, {}", user("pub: x, sub: x")), &[]),
+            (user("sub: x, publish: []"), &[]),
+            (user("sub: x, publish: '>'"), &[]),
+            (user("sub: x, allow_responses: true"), &[]),
+            (user("sub { allow: x }"), &[]),
+        ] {
+            let found = errors(&file(&keys));
+            assert_eq!(found.len(), left_out.len(), "{keys}: {found:?}");
+            for (error, key) in found.iter().zip(left_out) {
+                let lines = format!("add: {key}: [], or to allow all add: {key}: \">\"");
+                assert!(
+                    error.starts_with("t.conf:1:") && error.ends_with(&lines),
+                    "{error}"
+                );
+            }
         }
     }
 

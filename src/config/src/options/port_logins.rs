@@ -80,6 +80,13 @@ pub(super) fn read(
     positions.contains_key("timeout").then_some(read.timeout)
 }
 
+/// Returns whether the `authorization` block of a port is empty, apart from the account of leaves.
+/// Templates write an empty user or only a timeout, which shows no intention to open the port.
+pub(super) fn asks_for_nothing(entry: &Entry) -> bool {
+    let is_account = |inner: &Entry| inner.key.eq_ignore_ascii_case("account");
+    values::map(&entry.value.value).is_ok_and(|map| map.iter().all(is_account))
+}
+
 fn warn_of_secrets(
     port: &str,
     user: &str,

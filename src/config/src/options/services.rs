@@ -3,8 +3,9 @@
 use gnatsd_core::accounts::check_domain;
 
 use crate::block::{Effect, Opt};
-use crate::conf::Entry;
+use crate::conf::{Entry, Map};
 use crate::draft::Draft;
+use crate::error::{ConfigError, Reason, TlsError};
 use crate::findings::Findings;
 #[cfg(test)]
 use crate::test_support::{fails, reads, warns};
@@ -49,6 +50,23 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
             "proxies { a: 1 }",
             "1:1: \"proxies\" is not supported: remove it, or use nats-server",
         )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["allowed_algorithms"],
+        effect: Effect::Unsupported,
+        #[cfg(test)]
+        tests: &[fails(
+            "allowed_algorithms: [ML-DSA-65]",
+            "1:1: \"allowed_algorithms\" is not supported: remove it, or use nats-server",
+        )],
+        ..Opt::NEW
+    },
+    Opt {
+        keys: &["max_connect_line"],
+        effect: Effect::Missing("max_control_line also limits CONNECT"),
+        #[cfg(test)]
+        tests: &[warns("max_connect_line: 9000", "also limits CONNECT")],
         ..Opt::NEW
     },
     Opt {
@@ -100,7 +118,25 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["ocsp"],
         effect: Effect::Missing(OCSP),
         #[cfg(test)]
-        tests: &[warns("ocsp: true", "\"ocsp\" is not supported: ")],
+        tests: &[
+            warns("ocsp: true", "\"ocsp\" is not supported: "),
+            warns(
+                "ocsp { mode: always }, tls {}",
+                "\"ocsp\" is not supported: ",
+            ),
+            warns(
+                "ocsp { mode: never }, cluster { port: 1, tls {} }",
+                "\"ocsp\" is not supported: ",
+            ),
+            fails(
+                "ocsp { mode: always }, cluster { port: 1, tls {} }",
+                "1:8: this mode of ocsp is not supported: routes and gateways with revoked certificates would be accepted",
+            ),
+            fails(
+                "ocsp { mode: Must }, gateway { name: A, port: 1, tls {} }",
+                "1:8: this mode of ocsp is not supported: routes and gateways with revoked certificates would be accepted",
+            ),
+        ],
         ..Opt::NEW
     },
     Opt {
@@ -124,6 +160,28 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         ..Opt::NEW
     },
 ];
+
+/// Returns an error if `ocsp` has a mode in which nats-server demands a good OCSP response from the
+/// other end of each route and gateway, and this server has such connections with TLS.
+pub(crate) fn check_ocsp(file: &Map, draft: &Draft) -> Option<ConfigError> {
+    let has_tls = draft.cluster.options.tls.is_some()
+        || (draft.gateway.as_ref()).is_some_and(|(it, _)| it.tls.is_some());
+    let blocks = file.iter().filter(|it| it.key.eq_ignore_ascii_case("ocsp"));
+    let mut entries = blocks
+        .flat_map(|it| values::map(&it.value.value))
+        .flat_map(|it| it.iter());
+    let mode = entries.find(|entry| {
+        let text = values::text(&entry.value.value).unwrap_or_default();
+        entry.key.eq_ignore_ascii_case("mode")
+            && ["always", "must"].contains(&&*text.to_lowercase())
+    })?;
+    let text = "this mode of ocsp is not supported: routes and gateways with revoked certificates \
+                would be accepted";
+    has_tls.then(|| ConfigError {
+        position: Some(mode.key_position.clone()),
+        reason: Reason::Tls(TlsError::Other(text.to_owned())),
+    })
+}
 
 fn read_feature_flags(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     // Earlier versions have accepted any value.

@@ -225,21 +225,18 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
     },
     Opt {
         keys: &["proxy_protocol"],
-        about: "Replaces the `proxy_protocol` of the server for this port.",
-        example: "false",
+        about: "Whether a load balancer may name the address of a client of this port in a PROXY header. \
+                Whoever reaches the port can then claim any address.",
+        default: "false",
         change: Change::NewConnections,
         effect: Effect::Set(|websocket, value| {
-            websocket.proxy_protocol = Some(bool(value)?);
+            websocket.proxy_protocol = bool(value)?;
             Ok(())
         }),
         #[cfg(test)]
         tests: &[reads(
-            "ws { port: 1, no_tls: true, proxy_protocol: false }",
-            |o| {
-                o.websocket
-                    .as_ref()
-                    .is_some_and(|w| w.proxy_protocol == Some(false))
-            },
+            "ws { port: 1, no_tls: true, proxy_protocol: true }",
+            |o| o.websocket.as_ref().is_some_and(|w| w.proxy_protocol),
         )],
         ..Opt::NEW
     },
@@ -260,7 +257,7 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
     },
     Opt {
         keys: &["authorization", "authentication"],
-        about: "Login on this port instead of the server's single user or token. It has the keys `user`, `password`, `token` and `timeout`.",
+        about: "Login on this port, also for `/mqtt`, instead of the server's single user or token. It has the keys `user`, `password`, `token` and `timeout`.",
         example: "{timeout: 5}",
         change: Change::Live,
         inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
@@ -517,6 +514,7 @@ pub(crate) fn check_logins(draft: &Draft) -> Option<ConfigError> {
 }
 
 fn read_login(websocket: &mut WebSocketOptions, entry: &Entry, findings: &mut Findings) {
+    websocket.is_open_on_purpose = port_logins::asks_for_nothing(entry);
     websocket.auth_timeout =
         port_logins::read("websocket", &mut websocket.authorization, entry, findings);
 }

@@ -80,13 +80,9 @@ fn every_key_without_an_exemption_accepts_empty_values() {
 
 #[test]
 fn empty_string_keeps_the_default_and_zero_switches_off() {
-    for (value, expected) in [("''", None), ("0", Some(false))] {
-        let text = format!(
-            "proxy_protocol: {value}, ws {{ port: 1, no_tls: true, proxy_protocol: {value} }}"
-        );
-        let options = read_options(&text);
-        assert!(!options.proxy_protocol);
-        assert_eq!(options.websocket.unwrap().proxy_protocol, expected);
+    for (value, expected) in [("''", true), ("0", false)] {
+        let options = read_options(&format!("jetstream {{ strict: {value} }}"));
+        assert_eq!(options.jetstream.unwrap().is_strict, expected);
     }
     assert!(
         read_options("jetstream { limits: '', strict: '' }")

@@ -21,7 +21,8 @@ pub(super) const KEYS: [(&str, &str); 13] = [
          resolver_pinned_accounts no_auth_user system_account system no_system_account no_system \
          no_sys_acc no_header_support trusted trusted_keys connect_error_reports \
          reconnect_error_reports websocket ws mqtt server_tags server_metadata feature_flags \
-         default_js_domain ocsp_cache no_fast_producer_stall max_closed_clients proxies",
+         default_js_domain ocsp_cache no_fast_producer_stall max_closed_clients proxies \
+         max_connect_line allowed_algorithms",
     ),
     (
         "cluster",

@@ -29,6 +29,8 @@ pub struct LeafOptions {
     pub no_advertise: bool,
     /// Users and timeout of the block. Its other fields are not used.
     pub authorization: Authorization,
+    /// Whether the block has an `authorization` block that asks for nothing.
+    pub is_open_on_purpose: bool,
     /// Account of the leaves if nobody has to log in. `None` is `$G`.
     pub account: Option<Arc<str>>,
     /// TLS settings of the port.

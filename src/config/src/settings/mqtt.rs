@@ -17,6 +17,8 @@ pub struct MqttOptions {
     pub tls: Option<TlsOptions>,
     /// User, password, token and `no_auth_user` of the block. Its other fields are not used.
     pub authorization: Authorization,
+    /// Whether the block has an `authorization` block that asks for nothing.
+    pub is_open_on_purpose: bool,
     /// Time for the login. `None` selects that of the server.
     pub auth_timeout: Option<Duration>,
     /// Configured number of replicas of new streams. `None` derives it from the routes.

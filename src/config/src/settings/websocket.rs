@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use gnatsd_access::auth::Authorization;
+use gnatsd_access::auth::{Authorization, ConnectionType};
 use gnatsd_access::tls::TlsOptions;
 use gnatsd_access::websocket::UpgradeRules;
 
 use super::advertise::Advertise;
+use super::mqtt::MqttOptions;
 
 /// Time for the handshake of a WebSocket client if none is configured.
 const HANDSHAKE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
@@ -26,12 +27,14 @@ pub struct WebSocketOptions {
     pub no_tls: bool,
     /// Configured time for TLS and the HTTP request together.
     pub handshake_timeout: Option<Duration>,
-    /// Whether clients may begin with a PROXY header. `None` selects the option of the server.
-    pub proxy_protocol: Option<bool>,
+    /// Whether clients may begin with a PROXY header.
+    pub proxy_protocol: bool,
     /// Origins, compression, cookies and header fields.
     pub upgrade: UpgradeRules,
     /// User, password, token and `no_auth_user` of the block. Its other fields are not used.
     pub authorization: Authorization,
+    /// Whether the block has an `authorization` block that asks for nothing.
+    pub is_open_on_purpose: bool,
     /// Time for the login. `None` selects that of the server.
     pub auth_timeout: Option<Duration>,
     /// Time between two PINGs. `None` selects that of the server.
@@ -52,6 +55,23 @@ impl WebSocketOptions {
     /// Returns the logins of this port, given those of the server.
     pub fn logins(&self, server: &Authorization) -> Authorization {
         super::port_logins::combine(&self.authorization, self.auth_timeout, server)
+    }
+
+    /// Returns the logins of devices on this port, given their `block` and the logins of the
+    /// server. A login of this port replaces that of the block. A device without credentials must
+    /// be welcome on both ports, and gets no further than a client of this one.
+    pub fn logins_of_devices(&self, block: &MqttOptions, server: &Authorization) -> Authorization {
+        let (of_port, of_block) = (self.logins(server), block.logins(server));
+        let has_own = !self.authorization.is_open()
+            || self.maps_certificates() && of_port.can_map_certificates();
+        let welcome = of_block.for_port(ConnectionType::WebSocketMqtt, false);
+        let is_welcome = welcome.no_auth_user.is_some() || welcome.admits_anonymous;
+        Authorization {
+            no_auth_user: of_port.no_auth_user.clone().filter(|_| is_welcome),
+            admits_anonymous: of_port.admits_anonymous && is_welcome,
+            timeout: of_block.timeout,
+            ..if has_own { of_port } else { of_block }
+        }
     }
 
     /// Returns the logins of leaf nodes on this port, given those of the server. Without

@@ -15,6 +15,10 @@ const JETSTREAM_API: &str = "$JS.API.";
 /// Requests below [`JETSTREAM_API`] that streams and consumers answer in the client's own account.
 const NOT_IMPORTED: [&[u8]; 2] = [b"CONSUMER.MSG.NEXT.", b"DIRECT.GET"];
 
+/// Requests that list the clients of the requester's account.
+pub(crate) const CLIENT_LISTS: [&str; 2] =
+    ["$SYS.REQ.ACCOUNT.PING.CONNZ", "$SYS.REQ.SERVER.PING.CONNZ"];
+
 /// Selection of the built-in imports that an account has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
@@ -46,8 +50,8 @@ impl BuiltInImports {
         let user = Target::AroundName("$SYS.REQ.USER.", ".INFO");
         let imports = [
             import("$SYS.REQ.USER.INFO", user),
-            ping("$SYS.REQ.ACCOUNT.PING.CONNZ", ".CONNZ"),
-            ping("$SYS.REQ.SERVER.PING.CONNZ", ".CONNZ"),
+            ping(CLIENT_LISTS[0], ".CONNZ"),
+            ping(CLIENT_LISTS[1], ".CONNZ"),
             ping("$SYS.REQ.ACCOUNT.PING.STATZ", ".STATZ"),
             import("$JS.API.>", Target::Renamed(Transform::identity())),
         ];

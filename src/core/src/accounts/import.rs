@@ -60,6 +60,14 @@ impl StreamImport {
         (published != CALLOUT_SUBJECT.as_bytes() || *self.renaming.local == *published)
             && self.renaming.to_local.rename(published, out)
     }
+
+    /// Returns whether the import passes the messages of `subject` without renaming them.
+    pub(crate) fn keeps(&self, subject: &[u8]) -> bool {
+        let mut local = Vec::new();
+        covers(self.local_pattern(), subject)
+            && self.translate(subject, &mut local)
+            && local == subject
+    }
 }
 
 /// Import that passes the requests of an account to another account, and the responses back.
@@ -110,6 +118,11 @@ impl ServiceImport {
             target: Target::Renamed(renaming.to_exporter),
             exported: Some(spec.subject.as_str().into()),
         })
+    }
+
+    /// Returns whether the import covers a subject of the exporter.
+    pub fn reaches(&self, subject: &[u8]) -> bool {
+        (self.exported.as_deref()).is_some_and(|it| covers(it, subject))
     }
 
     /// Returns an import from the system account, with one response and the client's details.

@@ -35,6 +35,7 @@ mod tests;
 mod transform;
 
 pub use account::Account;
+pub(crate) use built_in::CLIENT_LISTS;
 pub use built_in::check_domain;
 pub use chains::SERVICE_CHAIN_MAX;
 pub use compile::check_account;

@@ -57,6 +57,25 @@ impl SubjectTransform {
         &self.source
     }
 
+    /// Returns a pattern that matches all new subjects, or `None` if the rule changes no subject.
+    pub fn destinations(&self) -> Option<Vec<u8>> {
+        if self.transform == Transform::identity() {
+            return None;
+        }
+        let mut pattern = Vec::new();
+        for function in &self.transform.0 {
+            pattern.push(match function {
+                Function::Literal(text) => &text[..],
+                Function::Copy(_) | Function::Partition(..) | Function::Random(_) => b"*",
+                Function::Rest(_) | Function::Split(..) | Function::Cut(..) => b">",
+            });
+            if pattern.ends_with(&[b">"]) {
+                break;
+            }
+        }
+        Some(pattern.join(&TOKEN_SEPARATOR))
+    }
+
     /// Appends the new subject. `seed` decides the results of the function `random`.
     ///
     /// Returns `false` and appends nothing if `subject` does not match the source, or if the result

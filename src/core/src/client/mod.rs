@@ -36,8 +36,8 @@ pub struct Client {
     /// Whether the server has answered a PING since CONNECT. Until then, the client could mistake
     /// an INFO update for the handshake response.
     pub had_first_pong: bool,
-    /// Whether the messages of streams need a check before the client gets them.
-    pub screening: Screening,
+    /// Whether a deny list applies to the connection, so that messages of streams need a check.
+    pub has_denials: bool,
     /// Client name and other metadata for logs and monitoring, if CONNECT included any.
     pub texts: Option<Box<ClientTexts>>,
     /// Credentials supplied in CONNECT, if any.
@@ -61,18 +61,6 @@ pub struct ClientTexts {
     pub is_websocket_device: bool,
 }
 
-/// Whether a receiver may be denied a message of a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Screening {
-    /// The client has never had permissions.
-    Never,
-    /// The client has had permissions.
-    Possible,
-    /// A subscription overlaps the deny list, or has done so under the current permissions. That
-    /// list then also applies to the subjects of stored messages.
-    OverlapsDenial,
-}
-
 impl Default for Client {
     fn default() -> Self {
         Client {
@@ -84,7 +72,7 @@ impl Default for Client {
             protocol: 0,
             is_connected: false,
             had_first_pong: false,
-            screening: Screening::Never,
+            has_denials: false,
             texts: None,
             credentials: None,
         }

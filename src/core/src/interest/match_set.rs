@@ -285,6 +285,12 @@ impl MatchSet {
         self.has_short_prefixes
     }
 
+    /// Returns whether a receiver on any shard may be in another account, which imports a stream.
+    #[inline]
+    pub fn has_importers(&self) -> bool {
+        self.has_importers
+    }
+
     /// Estimates the work of delivering a message to `plain` subscriptions and `groups` queue
     /// groups. `tail_len` is the length of the message after its subject.
     #[inline]

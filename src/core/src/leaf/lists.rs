@@ -5,6 +5,7 @@
 
 use super::Remote;
 use crate::accounts::{AccountId, Accounts};
+use crate::permissions::copies::RESERVED_PREFIX;
 use crate::permissions::{AccessLists, Entry, Permissions, Rules};
 use crate::proto::leaf::HubInfo;
 use crate::proto::route::SubjectLists;
@@ -151,5 +152,5 @@ pub(crate) fn told_publish_lists(rules: &Rules) -> Option<SubjectLists> {
 
 /// Returns whether nats-server 2.11.17 to 2.15.0 uses a subject despite its allow lists.
 pub(crate) fn is_exempt_in_go(subject: &[u8]) -> bool {
-    subject.starts_with(b"$MQTT.")
+    subject.starts_with(RESERVED_PREFIX)
 }

@@ -15,6 +15,7 @@
 //! messages that they have sent before. See [`WITHDRAWAL`].
 
 pub mod dead_letter;
+pub mod denials;
 pub mod members;
 pub mod protocol;
 

@@ -18,6 +18,7 @@ use super::names::{Names, Stream};
 use super::record::{Owner, Record};
 use super::surroundings::{End, Surroundings};
 use crate::link::protocol::put_number;
+use crate::permissions::copies::ANSWER_PREFIX;
 use crate::time::Time;
 
 /// How long an error that may be from another domain waits for a success from the own one.
@@ -93,6 +94,15 @@ impl Found {
     }
 }
 
+/// Returns the subject and the headers of the stored message in an answer to a session, if a
+/// message is such an answer.
+pub(crate) fn message_in_answer(subject: &[u8], payload: &[u8]) -> Option<(String, Vec<u8>)> {
+    let is_answer = subject.starts_with(ANSWER_PREFIX.as_bytes());
+    let found = is_answer.then(|| Answer::parse(b"", payload).message)??;
+    let headers = found.headers();
+    Some((found.subject, headers))
+}
+
 /// Configuration in the answer about a consumer.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -138,10 +148,7 @@ impl<'a> Answer<'a> {
             let unknown = |_| Answer::failed(Error::status(500, "the answer is not understood"));
             return serde_json::from_slice(payload).unwrap_or_else(unknown);
         }
-        let status = headers
-            .strip_prefix(b"NATS/1.0 ")
-            .and_then(|it| it.get(..3));
-        match status.and_then(|it| str::from_utf8(it).ok()?.parse().ok()) {
+        match crate::proto::headers::status(headers) {
             Some(503) => Answer::failed(Error::status(503, "no stream responds")),
             Some(code) => Answer::failed(Error::status(code, &format!("status {code}"))),
             None => Answer::default(),

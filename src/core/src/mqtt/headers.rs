@@ -10,13 +10,11 @@
 
 use data_encoding::BASE64;
 
-use super::names::header;
 use crate::link::protocol::put_number;
+pub(crate) use crate::proto::headers::{FIRST_LINE as START, LINE_END};
+use crate::proto::headers::{text_fields, value};
 use crate::proto::mqtt::{Properties, Property, Value, topic};
 
-/// Start of a header block, and the end of a line.
-pub(crate) const START: &[u8] = b"NATS/1.0\r\n";
-pub(crate) const LINE_END: &[u8] = b"\r\n";
 /// Line with the QoS of a message. Source: nats-server 2.15.
 pub(crate) const QOS_LINES: [&[u8]; 3] =
     [b"Nmqtt-Pub:0\r\n", b"Nmqtt-Pub:1\r\n", b"Nmqtt-Pub:2\r\n"];
@@ -140,18 +138,11 @@ pub(crate) fn push_reply(out: &mut Vec<u8>, properties: Properties<'_>) {
 
 /// Returns how many milliseconds a message has left, if it expires. They can be negative.
 pub(super) fn time_left_ms(headers: &[u8], unix_ms: u64) -> Option<i64> {
-    let end: i64 = str::from_utf8(header(headers, EXPIRES)?)
+    let end: i64 = str::from_utf8(value(headers, EXPIRES)?)
         .ok()?
         .parse()
         .ok()?;
     Some(end.saturating_sub_unsigned(unix_ms))
-}
-
-/// Iterates over the names and values in a header block.
-pub(super) fn fields(headers: &[u8]) -> impl Iterator<Item = (&str, &str)> {
-    let lines = headers.split(|&byte| byte == b'\n').skip(1);
-    let fields = lines.filter_map(|line| str::from_utf8(line).ok()?.split_once(':'));
-    fields.map(|(name, value)| (name, value.trim_ascii()))
 }
 
 /// Appends the properties for a header block, apart from the expiry and the response topic. Any
@@ -164,7 +155,7 @@ pub(super) fn push_properties(out: &mut Vec<u8>, headers: &[u8]) {
         }
         seen |= 1 << property as u8;
     };
-    for (name, text) in fields(headers) {
+    for (name, text) in text_fields(headers) {
         let decoded = || BASE64.decode(text.as_bytes()).ok();
         match name {
             CORRELATION => {

@@ -11,7 +11,7 @@ use super::message::{DeviceMessage, MessageCopy};
 use super::names::{Stream, header};
 use super::surroundings::{End, Surroundings};
 use crate::link::protocol::has_separator;
-use crate::proto::mqtt::{Ack, Reason, write};
+use crate::proto::mqtt::{Ack, HELD_SUBJECT, Reason, write};
 use crate::subject::{is_reserved_reply, is_valid_literal};
 
 /// Most packets that wait for the streams. Source: nats-server 2.15.
@@ -48,14 +48,14 @@ impl Released {
         // Any client of the streams could have written the headers.
         let own = [
             "Nmqtt-Pub",
-            "Nmqtt-Subject",
+            HELD_SUBJECT,
             "Nmqtt-Mapped",
             TIME,
             RESPONSE,
             RETAIN,
         ];
         let mut lines = Vec::new();
-        for (name, value) in headers::fields(&headers) {
+        for (name, value) in crate::proto::headers::text_fields(&headers) {
             if !own.contains(&name)
                 && (name.starts_with("Nmqtt-") || !headers::is_reserved(name.as_bytes()))
             {
@@ -71,7 +71,7 @@ impl Released {
                 .to_vec(),
             lines,
             sequence: found.seq,
-            subject: header(&headers, "Nmqtt-Subject")?.to_vec(),
+            subject: header(&headers, HELD_SUBJECT)?.to_vec(),
             payload: found.payload(),
             is_retained: flags.unwrap_or(0) & 1 == 1,
         })
@@ -185,7 +185,7 @@ impl Incoming {
                     unix_ms: around.terms.unix_ms(around.now),
                 });
                 let (flags, time) = (message.flags(), print.unix_ms);
-                let start = format!("Nmqtt-Pub:2{flags:x}\r\n{TIME}:{time}\r\nNmqtt-Subject:");
+                let start = format!("Nmqtt-Pub:2{flags:x}\r\n{TIME}:{time}\r\n{HELD_SUBJECT}:");
                 let own = [start.as_bytes(), message.subject].concat();
                 let (subject, lines) = (api.names.held(id), message.stored_lines([&own, LINE_END]));
                 let copy = MessageCopy::new(&subject, &lines, message.payload);

@@ -4,13 +4,14 @@ use std::borrow::Cow;
 
 use super::headers::{LINE_END, QOS_LINES};
 use super::names::Stream;
+use crate::permissions::copies::CERTIFICATE_PREFIX;
 use crate::proto::mqtt::{Reason, topic};
 use crate::subject::tokens;
 
 /// Start of the subjects of Sparkplug B, whose topics begin with `spBv1.0/`.
 const SPARKPLUG: &[u8] = b"spBv1//0.";
 /// Start of the subjects on which the births of Sparkplug B are retained.
-pub(super) const CERTIFICATES: &[u8] = b"$sparkplug.certificates.";
+pub(super) const CERTIFICATES: &[u8] = CERTIFICATE_PREFIX.as_bytes();
 
 /// Message of a device, after the mappings of its account.
 #[derive(Clone, Copy, Debug)]

@@ -46,6 +46,7 @@ mod surroundings;
 pub mod timer;
 mod will;
 
+pub(crate) use api::message_in_answer;
 pub(crate) use changes::Asked;
 pub use config::MqttConfig;
 pub(crate) use filter::{Filter, is_direct};

@@ -2,8 +2,9 @@
 
 use sha2::{Digest, Sha256};
 
-/// Start of the subjects that the server uses for MQTT. No device may use them.
-pub(crate) const RESERVED_PREFIX: &[u8] = b"$MQTT.";
+pub(crate) use crate::permissions::copies::RESERVED_PREFIX;
+use crate::permissions::copies::{HELD_PREFIX, RETAINED_PREFIX, STORED_PREFIX};
+pub(super) use crate::proto::headers::value as header;
 
 /// One of the streams of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +35,9 @@ impl Stream {
     pub(super) fn prefix(self) -> &'static str {
         match self {
             Stream::Sessions => "$MQTT.sess.",
-            Stream::Messages => "$MQTT.msgs.",
-            Stream::Retained => "$MQTT.rmsgs.",
-            Stream::Held => "$MQTT.qos2.in.",
+            Stream::Messages => STORED_PREFIX,
+            Stream::Retained => RETAINED_PREFIX,
+            Stream::Held => HELD_PREFIX,
             Stream::Markers => "$MQTT.out.",
         }
     }
@@ -111,14 +112,6 @@ impl Names {
             false => format!("{prefix}{HASHED}{}.{last}", self.hash),
         }
     }
-}
-
-/// Returns the first value of a header.
-pub(super) fn header<'a>(headers: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    headers.split(|&byte| byte == b'\n').find_map(|line| {
-        let value = line.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
-        Some(value.trim_ascii())
-    })
 }
 
 /// Returns whether a filter that begins with a wildcard must not get `subject`. [MQTT-4.7.2-1]

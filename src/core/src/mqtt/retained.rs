@@ -196,11 +196,14 @@ impl Retained {
         answer: &Answer<'_>,
     ) -> Result<(), End> {
         self.gets -= 1;
-        answer.check(ACT, &[code::NO_MESSAGE])?;
+        // A leaf connection on the way to the stream can deny the topic.
+        let is_denied = answer.error.as_ref().is_some_and(|it| it.code == 403);
+        if !is_denied {
+            answer.check(ACT, &[code::NO_MESSAGE])?;
+        }
+        let is_probe = read.walk_from.is_none() && has_wildcard(read.filter.subject(read.place));
         match &answer.message {
-            Some(_)
-                if read.walk_from.is_none() && has_wildcard(read.filter.subject(read.place)) =>
-            {
+            found if is_probe && (is_denied || found.is_some()) => {
                 self.unscanned.push_back(read);
             }
             Some(found) => {

@@ -50,7 +50,7 @@ impl Surroundings<'_> {
     /// to deny lists, and gives it no reply permit.
     pub(super) fn needs_queue_group(&self, filter: &Filter) -> bool {
         self.permissions.is_some_and(|it| {
-            it.responses().is_some() || it.filter_for(filter.pattern(), filter.queue()).is_some()
+            it.responses().is_some() || it.overlaps_denial(filter.pattern(), filter.queue())
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::copies::{any_name, is_for_sessions, stored_topic};
 use super::pattern_tree::{PatternTree, QueueScope};
 use crate::subject;
 
@@ -14,22 +15,37 @@ pub struct DeliveryFilter {
     allowed: Option<Arc<PatternTree>>,
     /// Queue group of the subscription, if a list may name queue groups.
     queue: Option<Box<[u8]>>,
+    /// Whether an allowed topic has its stored copies allowed, too.
+    has_copies: bool,
+    /// Whether the subjects on which the sessions of devices talk are blocked.
+    hides_sessions: bool,
 }
 
 impl DeliveryFilter {
-    pub(super) fn new(denied: Arc<PatternTree>, queue: Option<&[u8]>) -> Self {
+    pub(super) fn new(denied: &Arc<PatternTree>, queue: Option<&[u8]>) -> Self {
         DeliveryFilter {
-            denied,
+            denied: Arc::clone(denied),
             allowed: None,
             queue: queue.map(Box::from),
+            has_copies: false,
+            hides_sessions: false,
+        }
+    }
+
+    /// Also blocks the subjects of the sessions, whose messages can be of a denied topic.
+    pub(super) fn for_client(self) -> Self {
+        DeliveryFilter {
+            hides_sessions: true,
+            ..self
         }
     }
 
     /// Also blocks the subjects that are not `allowed`. In nats-server, no list allows a subject
     /// with an empty token.
-    pub(super) fn within(self, allowed: &Arc<PatternTree>) -> Self {
+    pub(super) fn within(self, allowed: &Arc<PatternTree>, has_copies: bool) -> Self {
         DeliveryFilter {
             allowed: Some(Arc::clone(allowed)),
+            has_copies,
             ..self
         }
     }
@@ -40,11 +56,16 @@ impl DeliveryFilter {
     /// One deny list lookup, typically tens of nanoseconds.
     pub fn denies(&self, subject: &[u8]) -> bool {
         let queue = self.queue.as_deref();
-        self.denied
-            .matching(subject, |scope| applies_to(scope, queue))
-            || self.allowed.as_ref().is_some_and(|list| {
-                !is_covered(list, subject, queue) || subject::tokens(subject).any(<[u8]>::is_empty)
-            })
+        let is_denied = |it: &[u8]| self.denied.matching(it, |scope| applies_to(scope, queue));
+        let is_allowed = |list| {
+            let topic = || stored_topic(subject).filter(|_| self.has_copies);
+            (is_covered(list, subject, queue)
+                || topic().is_some_and(|it| is_covered(list, it, queue)))
+                && !subject::tokens(subject).any(<[u8]>::is_empty)
+        };
+        any_name(subject, is_denied)
+            || self.hides_sessions && is_for_sessions(subject)
+            || !self.allowed.as_deref().is_none_or(is_allowed)
     }
 }
 

@@ -278,7 +278,10 @@ impl<'w> PolicyCheck<'w> {
         let filter = self.permissions.filter_for(text.as_bytes(), queue_bytes);
         let mut denials = self.subscribe.denials(universe, queue);
         let is_filtered = denials.any(|pattern| universe.overlaps[pattern][subscribed]);
-        tally.compare(3, filter.is_some(), is_filtered, about);
+        // Such a pattern also matches the subjects of the sessions of devices.
+        let matches_sessions = (text == ">" || text.starts_with("*."))
+            && !self.permissions.rules().subscribe.deny.is_empty();
+        tally.compare(3, filter.is_some(), is_filtered || matches_sessions, about);
         for _ in 0..4 {
             let published = rng.below(universe.subjects.len());
             if !universe.matches[subscribed][published] {

@@ -145,7 +145,7 @@ impl PublishChecker {
                 {
                     return true;
                 }
-                let is_allowed = self.permissions.may_publish(subject);
+                let is_allowed = self.permissions.client_may_publish(subject);
                 // A refused subject may get a reply permit later.
                 if is_allowed || self.permits.is_none() {
                     self.decisions.insert(hash, subject, is_allowed);

@@ -6,7 +6,8 @@
 
 use super::op::{Headers, Publish};
 use super::parser::ParseLimits;
-use super::trace::is_traced;
+use super::schedule::may_name_subjects;
+use super::trace::{asks_for_trace, may_be_traced};
 use crate::bytes::bytes_equal;
 use crate::subject::is_reserved_reply;
 
@@ -74,7 +75,11 @@ fn parse_tail<'a>(
     let is_within = subject.len() + body_at - 1 <= limits.control_line_bytes_max
         && sizes.size as u64 <= limits.payload_bytes_max.cast_unsigned();
     let body = sizes.body().filter(|_| is_within)?;
-    if has_headers && sizes.headers.is_some_and(|it| is_traced(body, it.len)) {
+    if has_headers
+        && sizes
+            .headers
+            .is_some_and(|it| needs_checks(body, it.len, limits))
+    {
         return None;
     }
     Some(Publish {
@@ -85,6 +90,21 @@ fn parse_tail<'a>(
         body,
         tail: Some(input.get(..body_at + body.len() + 2)?),
     })
+}
+
+/// Returns whether the `headers_len` bytes of headers at the start of `body` need the general path.
+#[inline(always)]
+pub(crate) fn needs_checks(body: &[u8], headers_len: usize, limits: &ParseLimits) -> bool {
+    // No shorter block has all fields of a schedule, either.
+    may_be_traced(headers_len)
+        && body
+            .get(..headers_len)
+            .is_some_and(|it| search(it, limits.schedules))
+}
+
+#[inline(never)]
+fn search(headers: &[u8], accepts_schedules: bool) -> bool {
+    !accepts_schedules && may_name_subjects(headers) || asks_for_trace(headers)
 }
 
 /// End of the line of a message: `[header size ]size␍␊`.

@@ -30,6 +30,8 @@ pub struct ParseLimits {
     pub payload_bytes_max: i64,
     /// Whether the connection may send messages with headers (`HPUB`).
     pub headers: bool,
+    /// Whether the fast parsers accept the headers of a schedule. Permissions must see them first.
+    pub schedules: bool,
 }
 
 /// Result of parsing the start of a receive buffer.

@@ -339,6 +339,7 @@ mod tests {
         control_line_bytes_max: 4096,
         payload_bytes_max: 1024,
         headers: true,
+        schedules: true,
     };
 
     fn equal(bytes: &[u8], count: usize, gap: usize, tail: usize) -> Option<Run<'_>> {

@@ -9,6 +9,7 @@ const LIMITS: ParseLimits = ParseLimits {
     control_line_bytes_max: 64,
     payload_bytes_max: 100,
     headers: true,
+    schedules: true,
 };
 
 /// Parses `input` and returns a description of each operation, followed by the error, if any.

@@ -81,6 +81,7 @@ impl ShardConfig {
                 }),
                 debug: options.debug,
                 trace: options.trace,
+                traces_only_headers: options.traces_only_headers,
                 traced_bytes_max: options.traced_bytes_max,
                 samples_subjects: options.monitoring.samples_subjects,
                 moves_connections: options.moves_connections,
@@ -163,7 +164,11 @@ fn port_rules(
     match kind {
         PortKind::Monitor => return None,
         // Devices on the WebSocket port have their own authenticator, so the engine must ask.
-        PortKind::Mqtt if options.websocket.is_some() => auth.anonymous = None,
+        PortKind::Mqtt if options.websocket.is_some() => {
+            let devices = prepared.ports.get(PortKind::WebSocket)?.devices.as_ref();
+            auth.is_required |= devices.is_some_and(|it| it.authenticator.rules().is_required);
+            auth.anonymous = None;
+        }
         PortKind::Client | PortKind::Mqtt => {}
         // Leaves on the WebSocket port have their own authenticator, so the engine must ask. That
         // also closes them when a reload removes their port.

@@ -411,7 +411,7 @@ impl<L> Resolver<L> {
             match self.store.file(&account).map(|it| it.state) {
                 _ if !self.tenants.is_wanted(&account) => {}
                 Some(State::Deleted(_)) => self.tenants.remove(&account),
-                None if !self.store.has_directory() => self.tenants.remove(&account),
+                None if self.store.options().is_memory() => self.tenants.remove(&account),
                 None if self.tenants.lacks_jwt(&account) => {}
                 None => self.outbox.log(format!(
                     "Account {account} has lost its file, and ends at a restart"
@@ -580,6 +580,13 @@ impl<L> Resolver<L> {
         }
         if self.next_sync().is_some_and(|due| due <= now.time) {
             self.synced_at = now.time;
+            for account in self.store.evict_disowned(now.time) {
+                warn!(
+                    "Account {} is closed, because its source no longer has it",
+                    self.tenants.shown(&account)
+                );
+                self.tenants.close(&account);
+            }
             match self.store.options().source {
                 None => self.request(requests::PACK, SYNC_TOKEN, self.store.hash().to_vec()),
                 Some(JwtSource::Members) => self.ask_new_peer(),

@@ -69,6 +69,8 @@ pub(super) struct Store {
     unapplied: BTreeMap<Key, Unapplied>,
     /// Accounts that a source has sent since they were last asked for. A new member may lack them.
     confirmed: BTreeSet<Key>,
+    /// Accounts that a source lacks and none has confirmed, with the time of the first such answer.
+    disowned: BTreeMap<Key, Time>,
     /// Accounts of a cache that are only in memory, because its directory was at the `limit`.
     without_file: BTreeSet<Key>,
     /// Pending reads and writes of JWT files. Empty if the resolver has no directory.
@@ -381,8 +383,8 @@ impl Store {
         self.unapplied.insert(account.clone(), unapplied);
     }
 
-    /// Reports an account that the source of `cache` or `URL` lacks. It stays open, because the
-    /// source may have lost its files, and not have deleted it.
+    /// Reports an account that the source of `cache` or `URL` lacks. It stays open until
+    /// [`evict_disowned`](Self::evict_disowned), because another source may still confirm it.
     pub(super) fn note_source(&mut self, account: &str, has_jwt: bool, now: Moment) {
         const REASON: &str = "its source no longer has it";
         let Some((account, entry)) = self.entries.get_key_value(account) else {
@@ -391,6 +393,7 @@ impl Store {
         let is_in_force = entry.file.state == State::Current && entry.expires > now.second();
         if has_jwt {
             self.confirmed.insert(account.clone());
+            self.disowned.remove(account);
             if self
                 .unapplied
                 .get(account)
@@ -407,7 +410,29 @@ impl Store {
                 issued_at: entry.issued_at,
                 until: Time::NEVER,
             });
+            // The system account is never disowned, because the server needs it to ask for JWTs.
+            if *account != self.system_account {
+                self.disowned.entry(account.clone()).or_insert(now.time);
+            }
         }
+    }
+
+    /// Removes and returns the accounts that a source lacks, once the others have had the time to
+    /// confirm them. No deletion is recorded, so a source that has lost its files can restore them.
+    pub(super) fn evict_disowned(&mut self, now: Time) -> Vec<Key> {
+        let timeout = self.options.timeout;
+        let due = self
+            .disowned
+            .extract_if(.., |_, since| *since + timeout <= now);
+        let accounts = Vec::from_iter(due.map(|it| it.0));
+        for account in &accounts {
+            if self.has_file(account) {
+                self.disk.write(account);
+            }
+            self.without_file.remove(account);
+            self.record(account, None);
+        }
+        accounts
     }
 
     /// Begins a round in which the source must confirm each account again.
@@ -527,8 +552,9 @@ impl Store {
     fn is_foreign_change(&self, account: &str, file: Option<&File>) -> bool {
         let current = file.filter(|it| it.state == State::Current);
         match self.entries.get(account) {
-            None => file.is_some(),
-            Some(_) if self.disk.is_unwritten(account) || !self.has_file(account) => false,
+            _ if self.disk.is_unwritten(account) => false,
+            None => file.is_some() && !self.disk.failures().contains_key(account),
+            Some(_) if !self.has_file(account) => false,
             Some(own) if self.disk.failures().contains_key(account) => {
                 current.is_some_and(|it| Outline::of(&it.jwt).issued_at > own.issued_at)
             }
@@ -595,6 +621,7 @@ impl Store {
 
     /// Replaces the entry of an account.
     fn record(&mut self, account: &Key, file: Option<File>) {
+        self.disowned.remove(account);
         if let Some(old) = self
             .entries
             .remove(account)

@@ -84,9 +84,9 @@ pub(super) const CLUSTER_CONFLICT: Kind = Kind {
     log_after: Duration::ZERO,
     alert: Some(("GnatsdClusterConflict", "1m")),
     find: |facts, found| {
-        // A store that lacks its key has a cause of its own, and must not be replaced.
-        let has_key = facts.report.locked.is_none();
-        for conflict in facts.cluster.conflicts.iter().filter(|_| has_key) {
+        // A store that is locked or unreadable has a cause of its own, and must not be replaced.
+        let is_open = facts.report.locked.is_none() && !facts.report.is_store_unreadable;
+        for conflict in facts.cluster.conflicts.iter().filter(|_| is_open) {
             found.add(
                 conflict,
                 sentence("There is a conflict in the cluster", conflict),

@@ -37,6 +37,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     streams::STREAMS_FAILED,
     streams::STREAM_LEADERLESS,
     streams::REPLICA_BEHIND,
+    store::PLAIN_FILES,
     streams::STREAM_OFFLINE,
     streams::STREAM_IN_DOUBT,
     logins::RESOLVER_SILENT,

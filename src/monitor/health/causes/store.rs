@@ -10,7 +10,7 @@ use crate::jetstream::SLOW_JOB;
 use crate::monitor::format::cut;
 use crate::monitor::health::facts::{EVENT_TIME, Facts};
 use crate::monitor::health::kind::{A_WHILE, Found, Gravity, Kind};
-use crate::monitor::health::texts::account_name;
+use crate::monitor::health::texts::{account_name, file_argument};
 
 pub(super) const STREAMS_SILENT: Kind = Kind {
     name: "streams_silent",
@@ -54,7 +54,7 @@ pub(super) const STORE_UNREADABLE: Kind = Kind {
     gravity: Gravity::Down,
     is_outage: true,
     title: "JetStream cannot read its store",
-    remedy: "The log has the reason. Repair the store directory, and restart the server.",
+    remedy: "The log has the reason. Repair the store directory. The server tries again by itself.",
     alert: Some(("GnatsdStoreUnreadable", "0m")),
     find: |facts, found| {
         let text = "The store cannot be read, and no stream is served, so /healthz fails.";
@@ -64,8 +64,8 @@ pub(super) const STORE_UNREADABLE: Kind = Kind {
         );
         found.add_if(
             facts.config.options.unserved_streams == Some(UnservedStreams::NoStore),
-            "This member runs without streams, because it needs a writable store_dir that no \
-             other server uses.",
+            "This member runs without streams until a restart, because it needs a writable \
+             store_dir that no other server uses.",
         );
     },
     ..Kind::NEW
@@ -80,6 +80,28 @@ pub(super) const STREAMS_LOADING: Kind = Kind {
             facts.streams.is_some() && !facts.has_report,
             "The streams are being loaded. Clients cannot connect yet.",
         );
+    },
+    ..Kind::NEW
+};
+
+/// Unencrypted files of nats-server remain in a store with a key. Only `/healthz` without
+/// parameters fails, so that clients still reach the server.
+pub(super) const PLAIN_FILES: Kind = Kind {
+    name: "plain_files",
+    gravity: Gravity::StreamDown,
+    title: "the store has a key, but files of nats-server are plain",
+    remedy: "Once you no longer need the way back to nats-server, run \"gnatsd -c FILE \
+             --remove-imported\" with this server's flags. No restart is needed.",
+    alert: Some(("GnatsdPlainFiles", "0m")),
+    find: |facts, found| {
+        if let Some(path) = &facts.report.exposed_file {
+            let text = format!(
+                "The key does not protect the files of nats-server, such as {}, so /healthz fails.",
+                cut(path)
+            );
+            let remedy = found.remedy().replace("FILE", &file_argument(facts));
+            found.add_with("", found.role(), || (text, remedy));
+        }
     },
     ..Kind::NEW
 };

@@ -42,11 +42,8 @@ fn put_field(out: &mut Vec<u8>, name: &str, value: impl AsRef<[u8]>) {
 
 /// Returns the headers for the dead letter of a message, or `None` if it has had its last hop.
 pub(crate) fn headers(original: &Record, of: &Circumstances, runtime: &Runtime) -> Option<Vec<u8>> {
-    let old = || protocol::lines(original.headers).skip(1);
-    let hops = old().find_map(|line| line.strip_prefix(b"Dead-Letter-Hops:"));
-    let hops = hops
-        .and_then(|it| protocol::number(it.trim_ascii()))
-        .unwrap_or(0);
+    let hops = protocol::value(original.headers, "Dead-Letter-Hops");
+    let hops = hops.and_then(protocol::number).unwrap_or(0);
     // A publisher must not avoid the dead letter by claiming the last hop. The id proves that hop.
     // A letter that is published again, as by `republish`, has only the seal as its proof.
     let seal = || runtime.digest(original.payload).to_string();
@@ -73,7 +70,7 @@ pub(crate) fn headers(original: &Record, of: &Circumstances, runtime: &Runtime) 
     put_field(&mut out, "Reason", reason);
     put_field(&mut out, "Hops", hops.to_string());
     let mut omitted = 0;
-    for line in old().filter(|line| is_passed_on(line)) {
+    for line in protocol::field_lines(original.headers).filter(|line| is_passed_on(line)) {
         if out.len() + line.len() > HEADER_BYTES_MAX {
             omitted += 1;
             continue;
@@ -103,9 +100,20 @@ fn is_passed_on(line: &[u8]) -> bool {
 /// Returns the key and the number of a dead letter. The copy that a source has made of it has none,
 /// because it ends with another field.
 pub(crate) fn id(headers: &[u8]) -> Option<(&str, u64)> {
-    let value = protocol::lines(headers)
+    let value = protocol::field_lines(headers)
         .last()?
         .strip_prefix(ID_START.as_bytes())?;
     let (key, number) = str::from_utf8(value.trim_ascii()).ok()?.split_once(' ')?;
     Some((key, number.parse().ok().filter(|it| *it <= SEQUENCE_MAX)?))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn first_line_is_no_id() {
+        let line = "Nats-Dead-Letter-Id: key 7\r\n\r\n";
+        assert_eq!(super::id(line.as_bytes()), None);
+        let block = format!("NATS/1.0\r\n{line}");
+        assert_eq!(super::id(block.as_bytes()), Some(("key", 7)));
+    }
 }

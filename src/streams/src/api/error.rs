@@ -30,6 +30,11 @@ impl ApiError {
         Self::store_failed("the stream cannot write its files")
     }
 
+    /// Returns the error for a request that would give a message of a denied subject.
+    pub(crate) fn denied() -> Self {
+        Self::permissions_violation("the requester is denied the subject of a selected message")
+    }
+
     /// Returns the error for a stream that does not fit into its kind of storage.
     pub(crate) fn exceeded(storage: Storage) -> Self {
         match storage {
@@ -255,6 +260,7 @@ constants! {
 }
 
 constructors! {
+    permissions_violation(reason) = 403 10003 "permissions violation: {}";
     consumer_create(reason) = 500 10012 "{}";
     external_api_overlap(prefix, subject) = 400 10021 "stream external api prefix {} must not overlap with {}";
     external_delivery_overlap(prefix, subject) = 400 10022 "stream external delivery prefix {} overlaps with stream subject {}";

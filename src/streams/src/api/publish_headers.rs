@@ -83,9 +83,7 @@ impl<'a> PublishHeaders<'a> {
 
     /// Returns whether a header block marks its subject as expired, or its key as purged.
     pub(crate) fn is_marker(headers: &'a [u8]) -> bool {
-        let operation =
-            protocol::lines(headers).find_map(|line| line.strip_prefix(b"KV-Operation:"));
-        let is_purge = operation.is_some_and(|value| value.trim_ascii() == b"PURGE");
+        let is_purge = protocol::value(headers, "KV-Operation") == Some(b"PURGE");
         is_purge || !Self::parse(headers).marker_reason.is_empty()
     }
 

@@ -31,6 +31,7 @@ pub(crate) const MALFORMED_REQUEST: &str = "408 Malformed Request";
 pub(crate) const TOO_MANY_RESULTS: &str = "413 Too Many Results";
 
 // For all kinds of requests.
+pub(crate) const DENIED: &str = "403 Permissions Violation for the Subject of the Message";
 pub(crate) const REQUIRED_API_LEVEL: &str = "412 Required Api Level";
 pub(crate) const TOO_MANY_REQUESTS: &str = "429 Too Many Requests";
 
@@ -53,5 +54,5 @@ pub(crate) fn exceeded(name: &str, limit: impl Display) -> String {
 
 /// Returns whether a header block says that nobody has received a request.
 pub(crate) fn is_no_responders(headers: &[u8]) -> bool {
-    headers.starts_with(b"NATS/1.0 503")
+    gnatsd_core::proto::headers::status(headers) == Some(503)
 }

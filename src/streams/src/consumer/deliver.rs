@@ -219,6 +219,7 @@ impl Consumer {
             Mode::Push(_) => return Some(Stop::Waiting),
             Mode::Pull(pulls) => {
                 if !pulls.choose(
+                    entry.sequence,
                     self.cursor.remaining(),
                     self.acks.open_count(),
                     &mut self.outlet,
@@ -250,7 +251,7 @@ impl Consumer {
         Some(Stop::Waiting)
     }
 
-    /// Writes and counts a delivery. Returns its length, or 0 if the request has no room for it.
+    /// Writes and counts a delivery. Returns its length, or 0 if the request cannot take it.
     #[inline]
     fn send(
         &mut self,
@@ -290,7 +291,7 @@ impl Consumer {
                 push.note_delivery(size, config, outlet, context);
             }
             Mode::Pull(pulls) => {
-                if !pulls.admits(size, outlet) {
+                if !pulls.admits((&record, size), outlet, context) {
                     return 0;
                 }
                 let pin = pulls.pin(config, context);

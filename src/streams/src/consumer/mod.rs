@@ -44,6 +44,8 @@ use self::push::Push;
 use self::storing::Storing;
 pub(crate) use self::table::{Consumers, Need};
 pub(crate) use self::timer::Duty;
+use gnatsd_core::link::denials::Denials;
+
 use crate::api::{
     Ack, AckPolicy, ConsumerConfig, ConsumerEvent, ConsumerInfo, DeliverPolicy, Delivery,
     PullRequest, Retention, StreamConfig, status, subjects,
@@ -521,13 +523,15 @@ impl Consumer {
     /// Handles a pull request.
     pub(crate) async fn pull(
         &mut self,
-        reply: &[u8],
-        body: &[u8],
+        message: protocol::Message<'_>,
         store: &Store,
         context: &mut Context<'_>,
     ) {
-        let request = PullRequest::parse(body, self.config());
-        let work = self.receiver_count() + self.config().priority_groups.len();
+        let reply = message.reply;
+        let request = PullRequest::parse(message.payload, self.config());
+        let denials = Denials::parse(message.headers).map(Box::new);
+        let denied_bytes = denials.as_ref().map_or(0, |it| it.memory_bytes());
+        let work = self.receiver_count() + self.config().priority_groups.len() + denied_bytes / 8;
         context.runtime().pace(work).await;
         self.active_at = context.now();
         self.time_out(context);
@@ -542,7 +546,7 @@ impl Consumer {
         if self.receiver_count() == 0 {
             self.pull_bytes_max = 0;
         }
-        self.pull_bytes_max = self.pull_bytes_max.max(256 + reply.len());
+        self.pull_bytes_max = self.pull_bytes_max.max(256 + reply.len() + denied_bytes);
         let is_backed_up = context.links().is_backed_up(self.outlet.link())
             || (self.is_in_use() && context.is_overdrawn());
         let status = match (&request, &mut self.mode) {
@@ -550,7 +554,7 @@ impl Consumer {
             _ if is_backed_up => Some(status::EXCEEDED_MAX_WAITING),
             (Ok(request), Mode::Pull(pulls)) => pulls
                 .add(
-                    reply,
+                    (reply, denials),
                     request.clone(),
                     available,
                     &self.definition.config,

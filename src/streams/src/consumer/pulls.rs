@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use gnatsd_core::link::denials::Denials;
+
 use super::Context;
 use super::interest::Interest;
 use super::outlet::Outlet;
@@ -9,7 +11,7 @@ use crate::api::{
     ConsumerConfig, ConsumerEvent, MILLISECOND, PriorityGroupInfo, PriorityPolicy, PullRequest,
     Time, status,
 };
-use crate::format::Position;
+use crate::format::{Position, Record};
 use crate::interface::{Nanos, Receivers};
 use crate::links::protocol;
 use crate::runtime::NEVER;
@@ -27,6 +29,10 @@ const BUSY_FOR: Nanos = 1000 * MILLISECOND;
 /// A waiting pull request.
 pub(super) struct Pull {
     reply: Box<[u8]>,
+    /// The subjects that the requester must not get.
+    denials: Option<Box<Denials>>,
+    /// Sequence of the last message that was denied to the requester, or 0.
+    denied_sequence: u64,
     /// The parsed request. Its `batch` and `max_bytes` are reduced with each delivery.
     request: PullRequest,
     expires_at: Nanos,
@@ -116,7 +122,7 @@ impl Pulls {
     /// is the number of messages that could be delivered now.
     pub(super) fn add(
         &mut self,
-        reply: &[u8],
+        (reply, denials): (&[u8], Option<Box<Denials>>),
         mut request: PullRequest,
         available: u64,
         config: &ConsumerConfig,
@@ -157,6 +163,8 @@ impl Pulls {
             .find(|pull| *pull.reply == *reply);
         let pull = Pull {
             reply: reply.into(),
+            denials,
+            denied_sequence: 0,
             expires_at: if request.expires == 0 {
                 NEVER
             } else {
@@ -211,10 +219,21 @@ impl Pulls {
     }
 
     /// Moves the next request that the priority policy allows to the front. Returns whether there
-    /// is one. The consumer has `remaining` new and `open` unacknowledged messages.
+    /// is one for the message with this `sequence`. The consumer has `remaining` new and `open`
+    /// unacknowledged messages.
     #[inline]
-    pub(super) fn choose(&mut self, remaining: u64, open: u64, outlet: &mut Outlet) -> bool {
+    pub(super) fn choose(
+        &mut self,
+        sequence: u64,
+        remaining: u64,
+        open: u64,
+        outlet: &mut Outlet,
+    ) -> bool {
         for _ in 0..self.count() {
+            if self.waiting[0].denied_sequence == sequence {
+                self.waiting.rotate_left(1);
+                continue;
+            }
             let PullRequest {
                 id,
                 min_pending,
@@ -242,10 +261,28 @@ impl Pulls {
             .inspect(|pull| pull.end(status, outlet));
     }
 
-    /// Returns whether the first request has room for a message. Otherwise that request ends.
+    /// Returns whether the first request may get a message, and has room for its `bytes`. Without
+    /// room, it ends. A denied message stays for another request.
     #[inline]
-    pub(super) fn admits(&mut self, bytes: usize, outlet: &mut Outlet) -> bool {
-        let is_too_large = (1..bytes).contains(&(self.waiting[0].request.max_bytes as usize));
+    pub(super) fn admits(
+        &mut self,
+        (record, bytes): (&Record, usize),
+        outlet: &mut Outlet,
+        context: &Context,
+    ) -> bool {
+        let pull = &mut self.waiting[0];
+        if let Some(denials) = &pull.denials {
+            context.runtime().charge(denials.work());
+            if denials.withholds(record.subject, record.headers) {
+                // The request goes on, because a library that consumes would only report this
+                // status, and would not ask again.
+                if std::mem::replace(&mut pull.denied_sequence, record.sequence) == 0 {
+                    protocol::status(outlet.buffer(), &pull.reply, status::DENIED, &[]);
+                }
+                return false;
+            }
+        }
+        let is_too_large = (1..bytes).contains(&(pull.request.max_bytes as usize));
         if is_too_large {
             self.end_first(status::MESSAGE_EXCEEDS_MAX_BYTES, outlet);
         }

@@ -141,8 +141,11 @@ impl Contents {
                 .scan(run.start..=run.end - 1, 1, |_, _| true)
                 .await?
             {
-                let erases = is_erased(entry.sequence)
-                    && !self.store.is_in_dictionary(entry.sequence).await?;
+                let must_erase = is_erased(entry.sequence);
+                if must_erase {
+                    self.services.erasures().note(&self.name, entry.time);
+                }
+                let erases = must_erase && !self.store.is_in_dictionary(entry.sequence).await?;
                 self.remove(&entry, Cause::Finished).await;
                 if erases {
                     self.store.erase(&entry);

@@ -330,6 +330,7 @@ impl Contents {
         self.unjournaled.has_requested_removals = true;
         if is_erased {
             self.store.erase(entry);
+            self.services.erasures().note(&self.name, entry.time);
             if self.store.is_replica() {
                 self.unjournaled.erased = self
                     .unjournaled

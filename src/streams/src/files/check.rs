@@ -96,6 +96,12 @@ fn scan_repeated(
 }
 
 impl Check {
+    /// Returns the first finding about the stream in a directory.
+    pub(crate) fn finding_of(&self, directory: &Directory) -> Option<&str> {
+        let start = line(directory, "");
+        self.findings.iter().find_map(|it| it.strip_prefix(&start))
+    }
+
     /// Verifies the shared log, and returns its intact parts.
     fn add_shared_log(&mut self, disk: &dyn Disk) -> Vec<Logged> {
         let directory = Directory::of_shared_log();

@@ -38,6 +38,7 @@ pub(crate) use read::{
     Found, FoundSegment, Trust, covering, find_streams, list_segment, open, open_until,
 };
 pub use rename::rename_account;
+pub use reserve::with_spare_room;
 pub(crate) use reserve::{RESERVE_BYTES, exercise_disk, restore_reserve};
 pub(crate) use rewrite::{Goal, Rewrite, Rewritten, write_index};
 pub(crate) use rollbacks::Rollbacks;

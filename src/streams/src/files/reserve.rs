@@ -67,6 +67,14 @@ pub(super) fn with_reserve(
     result
 }
 
+/// Runs a `write` that replaces small files, and lets it use most of the reserve on a full disk.
+///
+/// # Errors
+/// Returns the last error of `write`.
+pub fn with_spare_room(disk: &dyn Disk, write: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    with_reserve(disk, Claim::Most, write)
+}
+
 /// Completes the first `count` pieces of a reserve of `bytes`.
 fn write_pieces(disk: &dyn Disk, bytes: usize, count: usize) -> io::Result<()> {
     let length = (bytes / PIECES).max(PIECE_BYTES_MIN);

@@ -8,6 +8,7 @@
 //! | `import/` | the import of one store |
 //! | `takeover/` | the import of the stores of a cluster |
 //! | `dry_run.rs` | what an import would do |
+//! | `old_files.rs` | what stays after an import, and which of it may be removed |
 //!
 //! These jobs share the other files:
 //!
@@ -35,6 +36,7 @@ mod index;
 mod input;
 mod last_copies;
 mod loss;
+mod old_files;
 mod raft;
 mod replaced;
 mod s2;
@@ -57,6 +59,8 @@ pub(crate) use import::import_all;
 pub(crate) use import::progress::ImportProgress;
 pub(crate) use import::record::RecordFile;
 pub use input::go_checksum;
+pub(crate) use old_files::OldFiles;
+pub use old_files::{Clearance, judge_old_files};
 pub(crate) use takeover::comparison::Comparison;
 pub(crate) use takeover::lasting::Sequels;
 pub(crate) use takeover::volume::Volume;

@@ -32,6 +32,9 @@ use crate::format::{NUMBER_MAX, Record, TimedSequence};
 use crate::interface::Nanos;
 use crate::links::protocol::nats_field;
 
+/// Part of the warning about a consumer that an import leaves out.
+pub(super) const LOST_CONSUMER: &str = "is lost, and must be created again";
+
 /// Warning about a stream that nats-server has not stopped cleanly.
 pub(super) const OUTDATED_INDEX: &str =
     "its index is missing or outdated, so removed messages may have returned";
@@ -465,9 +468,9 @@ impl Survey {
                     self.origin == Origin::Store,
                     &format!("consumer {name:?}: {error}"),
                 )?;
-                content.warnings.push(format!(
-                    "consumer {name:?} is lost, and must be created again: {error}"
-                ));
+                content
+                    .warnings
+                    .push(format!("consumer {name:?} {LOST_CONSUMER}: {error}"));
             }
         }
         Ok(())

@@ -400,6 +400,17 @@ fn import_on_a_full_disk_leaves_nothing_and_is_repeated() {
 }
 
 #[test]
+fn read_error_before_or_after_the_import_lets_the_start_try_again() {
+    let disk = store(&sample(), 0);
+    for _ in 0..2 {
+        disk.set_away(true);
+        assert!(start(&disk).is_err_and(|it| it.kind() == std::io::ErrorKind::InvalidData));
+        disk.set_away(false);
+        assert_eq!(start(&disk).unwrap().0.len(), 1);
+    }
+}
+
+#[test]
 fn import_of_a_compressed_stream_needs_only_the_compressed_size() {
     let record = |sequence: u64| {
         let payload = format!("line {sequence:05}").repeat(1000);

@@ -27,10 +27,15 @@ pub const SECTOR_BYTES: usize = 512;
 /// The content and length of a file survive a power failure only after [`sync`](Self::sync).
 /// A new, renamed or removed name survives only after [`sync_directory`](Self::sync_directory).
 pub trait Disk: Send + Sync {
-    /// Makes encrypted files readable, which can take long. It is the first call, and is made once.
-    /// A disk that can read an encrypted store does not list its [`KEY_FILES`].
+    /// Makes encrypted files readable, which can take long. It is the first call, and does nothing
+    /// after a success. A disk that can read an encrypted store does not list its [`KEY_FILES`].
     fn unlock(&self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Returns the path of a plain file of nats-server, if this disk encrypts and has one.
+    fn find_exposed_file(&self) -> io::Result<Option<String>> {
+        Ok(None)
     }
 
     /// Returns how many bytes of a file each sector of the device has.

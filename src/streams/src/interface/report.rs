@@ -54,6 +54,8 @@ pub struct Report {
     pub is_store_unreadable: bool,
     /// Why the store is not served, if it is encrypted or should be.
     pub locked: Option<String>,
+    /// Path of a file of nats-server that is plain, although the store has a key.
+    pub exposed_file: Option<String>,
     /// Whether messages for files are refused because the disk is full.
     pub is_disk_full: bool,
     /// Number of streams that cannot be opened, or that refuse changes after an error of the disk.

@@ -3,10 +3,8 @@
 pub(crate) use gnatsd_core::link::protocol::{
     Message, Operation, Unread, has_separator, parse, publish, put_number,
 };
-use memchr::memchr;
-
-/// First line of a header block without a status.
-const VERSION_LINE: &[u8] = b"NATS/1.0\r\n";
+use gnatsd_core::proto::headers::{FIRST_LINE, head_lines};
+pub(crate) use gnatsd_core::proto::headers::{field_lines, nats_fields, value};
 
 /// Parses a decimal number.
 #[inline]
@@ -41,21 +39,6 @@ pub(crate) fn status(out: &mut Vec<u8>, subject: &[u8], status: &str, fields: &[
     .publish(out);
 }
 
-/// Returns the lines of a header block with their ends, without the empty last one.
-pub(crate) fn lines(mut headers: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || headers.split_off(..=memchr(b'\n', headers)?))
-        .take_while(|line| *line != b"\r\n")
-}
-
-/// Returns the fields of a header block whose names begin with `Nats-`, without that prefix.
-pub(crate) fn nats_fields(headers: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    lines(headers).skip(1).filter_map(|line| {
-        let line = line.strip_prefix(b"Nats-")?;
-        let colon = memchr(b':', line)?;
-        Some((&line[..colon], line[colon + 1..].trim_ascii()))
-    })
-}
-
 /// Returns the first value of the field `Nats-<name>`.
 pub(crate) fn nats_field<'a>(headers: &'a [u8], name: &str) -> Option<&'a [u8]> {
     nats_fields(headers)
@@ -70,7 +53,7 @@ impl<'a> Headers<'a> {
     /// Starts with the lines of `old`, except those that begin with one of the texts in `without`.
     pub(crate) fn copy(buffer: &'a mut Vec<u8>, old: &[u8], without: &[&str]) -> Self {
         buffer.clear();
-        for line in lines(old) {
+        for line in head_lines(old) {
             // Readers skip the first line, so no field may take its place.
             if buffer.is_empty()
                 || !without
@@ -81,7 +64,7 @@ impl<'a> Headers<'a> {
             }
         }
         if buffer.is_empty() {
-            buffer.extend_from_slice(VERSION_LINE);
+            buffer.extend_from_slice(FIRST_LINE);
         }
         Self(buffer)
     }
@@ -139,7 +122,7 @@ impl<'a> Headers<'a> {
 
     /// Returns the block. It is empty if it has neither a status nor a field.
     pub(crate) fn end(self) -> &'a [u8] {
-        if self.0 == VERSION_LINE {
+        if self.0 == FIRST_LINE {
             return &[];
         }
         self.0.extend_from_slice(b"\r\n");
@@ -159,7 +142,24 @@ pub(crate) fn subjects_in(mut output: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn copy_has_the_checked_fields_and_no_others(
+            old in "(NATS/1\\.0\r\n)?((Nats-[AB]: [12]| |C: 3|)(\r\n|\r\n|\r\n|\n|\r|)){0,6}"
+        ) {
+            let mut buffer = Vec::new();
+            let new = Headers::copy(&mut buffer, old.as_bytes(), &["Nats-A:"]).text("A", "own").end();
+            let kept = nats_fields(old.as_bytes()).filter(|it| it.0 != b"A");
+            prop_assert!(nats_fields(new).eq(kept.chain([(&b"A"[..], &b"own"[..])])));
+        }
+    }
 
     #[test]
     fn subjects_and_values_add_no_word_or_line() {

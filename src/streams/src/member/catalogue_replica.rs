@@ -105,12 +105,8 @@ impl CatalogueReplica {
             cluster,
         };
         match inventory {
-            Ok(Inventory { cluster: 0, .. }) => {}
+            Ok(Inventory { cluster: 0, .. }) | Err(_) => {}
             Ok(inventory) => replica.open(inventory.cluster, &[], local),
-            Err(error) => log::error!(
-                "JetStream is unavailable until a restart: {}",
-                Printable(error.to_string().as_bytes())
-            ),
         }
         replica
     }

@@ -106,6 +106,11 @@ impl Agent {
         self.has_news = true;
     }
 
+    /// Returns what the last [`set_view`](Self::set_view) has set.
+    pub(crate) fn view(&self) -> Option<RouteView> {
+        self.cluster.roster().view().cloned()
+    }
+
     pub(crate) fn is_importing(&self) -> bool {
         self.catalogue_replica.takeover().is_working()
     }

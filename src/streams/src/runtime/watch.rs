@@ -137,6 +137,10 @@ impl Disk for WatchedDisk<'_> {
         self.disk.unlock()
     }
 
+    fn find_exposed_file(&self) -> io::Result<Option<String>> {
+        self.disk.find_exposed_file()
+    }
+
     fn sector_bytes(&self) -> usize {
         self.disk.sector_bytes()
     }

@@ -4,6 +4,7 @@ mod deferred;
 mod dry_run;
 mod holds;
 mod input;
+mod old_files;
 mod replicas;
 mod report;
 mod requests;
@@ -17,6 +18,7 @@ use self::deferred::Deferred;
 pub use self::dry_run::{DryRunMember, dry_run};
 use self::holds::Holds;
 use self::input::Refusals;
+use self::old_files::OldFilesWatch;
 use self::scanner::Scanner;
 use self::start::Start;
 use crate::api::{ApiError, MILLISECOND, SECOND, Source, subjects};
@@ -47,8 +49,7 @@ pub struct Streams {
     services: Rc<Services>,
     phase: Phase,
     start: Start,
-    /// Why an encrypted store has not opened.
-    locked: Option<String>,
+    old_files: OldFilesWatch,
     accounts: Accounts,
     tasks: Tasks,
     groups: Groups,
@@ -81,7 +82,7 @@ impl Streams {
             start: Start::new(&services),
             services,
             phase: Phase::Loading,
-            locked: None,
+            old_files: OldFilesWatch::default(),
             accounts: Accounts::default(),
             tasks: Tasks::default(),
             groups: Groups::new(),
@@ -109,7 +110,9 @@ impl Streams {
 
     /// Returns whether a job may be importing streams of nats-server, which takes long on any disk.
     pub fn may_be_importing(&self) -> bool {
-        self.phase == Phase::Loading || self.agent.as_ref().is_some_and(|it| it.is_importing())
+        self.phase == Phase::Loading
+            || self.start.is_repeating()
+            || self.agent.as_ref().is_some_and(|it| it.is_importing())
     }
 
     /// Handles and removes all of `input`, and gives each stream with work a few milliseconds at
@@ -129,6 +132,7 @@ impl Streams {
         let phase = self.phase;
         match phase {
             Phase::Loading => self.continue_start(),
+            Phase::Running if self.start.is_failing() => self.continue_start(),
             Phase::Draining if self.is_drained() => self.phase = Phase::Drained,
             Phase::Stopping if self.has_stopped() => self.phase = Phase::Stopped,
             _ => {}
@@ -136,6 +140,8 @@ impl Streams {
         let timer = self
             .check_interest(now)
             .min(self.check_space(now))
+            .min(self.start.retry_at())
+            .min(self.old_files.run(&self.services, phase))
             .min(self.shared_writer.run(&self.services, &self.groups))
             .min(self.refusals.log(&self.services));
         let links = self.services.links();
@@ -222,6 +228,7 @@ impl Streams {
             }
             Input::Stop => {
                 self.phase = Phase::Stopping;
+                self.start.give_up();
                 self.services.links().end();
                 self.groups.change_all(Group::close);
                 self.tasks.send_to_all(|| Command::Stop);
@@ -281,6 +288,7 @@ impl Streams {
     }
 
     fn leave(&mut self) {
+        self.start.give_up();
         self.groups.drain(&self.services);
         self.with_agent(|agent, _| agent.leave());
     }

@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
+use gnatsd_core::link::denials::Denials;
 use gnatsd_core::link::members::CLUSTER_SUBJECTS;
+use gnatsd_core::proto::server_headers;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Streams;
-use crate::api::PublishHeaders;
 use crate::api::{
     self, ApiError, LIST_PAGE, ListRequest, Page, Request, Storage, StreamCall, StreamConfig,
 };
@@ -17,7 +18,7 @@ use crate::links::Address;
 use crate::links::protocol::{Message, nats_field};
 use crate::restore::Restore;
 use crate::runtime::TaskId;
-use crate::services::{Account, Caller, Unparsed};
+use crate::services::{Account, Caller, Unparsed, denied};
 use crate::stream::{Command, Stream};
 use crate::tasks::{Driver, Worker};
 
@@ -33,7 +34,7 @@ struct Requester {
     svc: Option<String>,
     cluster: Box<str>,
     /// A subject in `acc` that the requester may publish to.
-    may_publish: Option<String>,
+    may_publish: Option<Box<str>>,
 }
 
 /// The part of the server that answers a request.
@@ -54,13 +55,13 @@ impl Streams {
             self.with_agent(|agent, local| agent.hear_cluster(message.payload, local));
             return;
         }
-        let fields = PublishHeaders::parse(message.headers);
+        let client = server_headers::requester(message.headers).unwrap_or_default();
         let Ok(Requester {
             acc,
             svc,
             cluster,
             may_publish,
-        }) = serde_json::from_slice(fields.request_info)
+        }) = serde_json::from_slice(client)
         else {
             return;
         };
@@ -88,8 +89,9 @@ impl Streams {
         let caller = Caller {
             reply: message.reply.into(),
             subject: message.subject.into(),
-            client: fields.request_info.into(),
+            client: client.into(),
             may_publish: may_publish.filter(|_| acc == account.name()),
+            denials: Denials::parse(message.headers).map(Rc::new),
             cluster,
             passed_to: nats_field(message.headers, "Passed-To")
                 .map(|it| String::from_utf8_lossy(it).into())
@@ -100,7 +102,8 @@ impl Streams {
                 .into(),
             ..Caller::default()
         };
-        let request = (caller, fields.required_level.into());
+        let level = nats_field(message.headers, "Required-Api-Level");
+        let request = (caller, level.unwrap_or_default().into());
         let own = match &mut self.agent {
             Some(agent) => agent.sort_request(&account, request, &self.groups),
             None => Some(request),
@@ -147,7 +150,8 @@ impl Streams {
             .as_ref()
             .map_or(0, |request| work_for(account, request));
         // Small requests cost nothing, so they keep their order with the messages of their client.
-        let parsing = caller.body.len().saturating_sub(SMALL_BODY_BYTES);
+        let denied_bytes = caller.denials.as_ref().map_or(0, |it| it.memory_bytes());
+        let parsing = (caller.body.len() + denied_bytes).saturating_sub(SMALL_BODY_BYTES);
         self.deferred
             .charge(account.name(), work.saturating_add(parsing));
         let is_level_supported = match &request {
@@ -169,7 +173,15 @@ impl Streams {
             {
                 ApiError::NOT_ENABLED_FOR_ACCOUNT
             }
-            Ok(request) => return self.dispatch(account, caller, request),
+            Ok(request) => {
+                let check = |it: &Rc<Denials>| denied::check_stream(account, it, &request);
+                let (verdict, work) = caller.denials.as_ref().map_or((Ok(()), 0), check);
+                self.deferred.charge(account.name(), work);
+                match verdict {
+                    Ok(()) => return self.dispatch(account, caller, request),
+                    Err(error) => error,
+                }
+            }
             Err(error) => error,
         };
         caller.answer(account, Err(error), Vec::new());

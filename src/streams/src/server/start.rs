@@ -1,7 +1,9 @@
 //! Loading all streams at the start.
+//!
+//! If the store cannot be opened, the server runs without streams, and tries again.
 
 use std::cell::Cell;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
 use gnatsd_core::quote::Printable;
@@ -10,10 +12,10 @@ use super::Streams;
 use crate::api::{SECOND, StreamConfig};
 use crate::catalogue;
 use crate::files::{self, Directory, RESERVE_BYTES, Trust};
-use crate::go_format::{self, GoStream};
+use crate::go_format::{self, GoStream, OldFiles};
 use crate::interface::{Disk, LACKS_KEY, Mutant, Nanos, Phase, Usage};
 use crate::member::Agent;
-use crate::runtime::Job;
+use crate::runtime::{Job, NEVER};
 use crate::services::Services;
 use crate::stream::Command;
 use crate::tasks::LOADING_MAX;
@@ -21,16 +23,25 @@ use crate::tasks::LOADING_MAX;
 /// Time between two log lines about the progress.
 const PROGRESS_PERIOD: Nanos = 5 * SECOND;
 
-/// Our streams, and those of a nats-server that cannot be imported, with the reasons. It is `None`
-/// if the server must not start, because the store of that nats-server needs the operator.
-type Inventory = Option<(Vec<Directory>, Vec<(GoStream, String)>)>;
+/// Time after which a store that cannot be opened is first tried again. It doubles each time.
+const DELAY_MIN: Nanos = SECOND;
 
-/// Progress of the start.
-pub(super) enum Start {
-    /// A job lists the directories, imports streams, and finds out whether the disk has space.
-    Finding(Job<(io::Result<Inventory>, bool)>),
-    /// A job lists the store of a member, and finds out whether the disk has space.
-    Joining(Job<(io::Result<catalogue::Inventory>, bool)>),
+/// Longest time between two attempts to open the store.
+const DELAY_MAX: Nanos = 30 * SECOND;
+
+/// What a job has found in the store.
+enum Inventory {
+    /// Our streams, and those of a nats-server that cannot be imported, with the reasons.
+    Single(Vec<Directory>, Vec<(GoStream, String)>),
+    Member(Box<catalogue::Inventory>),
+    /// The store of a nats-server needs the operator, so a single server must not start.
+    Refused(io::Error),
+}
+
+enum Stage {
+    /// A job lists the store, imports the streams of a single server, and finds out whether the
+    /// disk has space.
+    Finding(Job<(io::Result<(Inventory, OldFiles)>, bool)>),
     Loading {
         waiting: Vec<Directory>,
         running: Rc<Cell<usize>>,
@@ -38,48 +49,136 @@ pub(super) enum Start {
     },
     /// All streams are loaded. Their subscriptions may not be in effect yet.
     Loaded,
-    /// The streams cannot be listed. None may be created, because its name could exist.
-    Failed,
+    /// The last attempt has failed. The next one begins at this time.
+    Waiting(Nanos),
+}
+
+/// The error of the last attempt to open the store.
+struct Failure {
+    kind: ErrorKind,
+    text: String,
+    /// Time from this failure to the next attempt.
+    delay: Nanos,
+}
+
+/// Progress of the start.
+pub(super) struct Start {
+    stage: Stage,
+    /// It stays until a later attempt has loaded all streams.
+    failure: Option<Failure>,
+    is_member: bool,
+    /// Whether the server is about to end, and so makes no further attempt.
+    has_given_up: bool,
 }
 
 impl Start {
     pub(super) fn new(services: &Services) -> Self {
-        let bytes = services.runtime().scaled(RESERVE_BYTES);
-        let seed = services.runtime().random();
-        let mutant = services.runtime().mutant();
-        if services.is_clustered() {
-            let member = services.runtime().server_name().to_owned();
-            let system = services.options().system_account.clone();
-            return Self::Joining(services.runtime().spawn(move |disk| {
-                (
-                    find_as_member(disk, &member, &system),
-                    files::restore_reserve(disk, bytes),
-                )
-            }));
+        Self {
+            stage: find(services),
+            failure: None,
+            is_member: services.is_clustered(),
+            has_given_up: false,
         }
-        Self::Finding(services.runtime().spawn(move |disk| {
-            let found = disk
-                .unlock()
-                .and_then(|()| files::replica::check_single(disk))
-                .and_then(|()| files::find_streams(disk, Trust::AfterSync))
-                .map(|mut directories| {
-                    if mutant != Some(Mutant::FirstDirectoryWins) {
-                        set_duplicates_aside(disk, &mut directories);
-                    }
-                    let refused = go_format::import_all(disk, &mut directories, seed)
-                        .inspect_err(|error| log::error!("{error}"));
-                    Some((directories, refused.ok()?))
-                });
-            (found, files::restore_reserve(disk, bytes))
-        }))
     }
 
+    /// Returns whether the first attempt has ended, and no later one is loading streams.
     pub(super) fn has_loaded(&self) -> bool {
-        matches!(self, Self::Loaded | Self::Failed)
+        match self.stage {
+            Stage::Finding(_) => self.failure.is_some(),
+            Stage::Loading { .. } => false,
+            Stage::Loaded | Stage::Waiting(_) => true,
+        }
     }
 
+    /// Returns whether a single server does not know its streams. None may be created then, because
+    /// its name could exist. The agent of a member knows of a failure by itself.
     pub(super) fn has_failed(&self) -> bool {
-        matches!(self, Self::Failed)
+        self.failure.is_some() && !self.is_member
+    }
+
+    /// Returns whether the start goes on, although the server runs.
+    pub(super) fn is_failing(&self) -> bool {
+        self.failure.is_some() && !self.has_given_up
+    }
+
+    /// Returns whether the job of a further attempt runs.
+    pub(super) fn is_repeating(&self) -> bool {
+        self.failure.is_some() && matches!(self.stage, Stage::Finding(_))
+    }
+
+    /// Works like [`has_failed`](Self::has_failed), but also counts a member whose disk has failed.
+    pub(super) fn is_store_unreadable(&self) -> bool {
+        let is_of_disk = |it: &Failure| !matches!(it.kind, ErrorKind::Other | LACKS_KEY);
+        self.has_failed() || self.failure.as_ref().is_some_and(is_of_disk)
+    }
+
+    /// Returns why no key opens the store, if that is the failure.
+    pub(super) fn locked(&self) -> Option<String> {
+        let failure = self.failure.as_ref().filter(|it| it.kind == LACKS_KEY);
+        failure.map(|it| it.text.clone())
+    }
+
+    /// Returns the time of the next attempt.
+    #[inline]
+    pub(super) fn retry_at(&self) -> Nanos {
+        match self.stage {
+            Stage::Waiting(time) if !self.has_given_up => time,
+            _ => NEVER,
+        }
+    }
+
+    pub(super) fn give_up(&mut self) {
+        self.has_given_up = true;
+    }
+
+    /// Plans the next attempt, and logs an error that is new.
+    fn fail(&mut self, error: &io::Error, now: Nanos) {
+        let last = self.failure.take();
+        let text = error.to_string();
+        if last.as_ref().is_none_or(|it| it.text != text) {
+            let text = Printable(text.as_bytes());
+            log::error!("JetStream is unavailable, and tries again: {text}");
+        }
+        let delay = last.map_or(DELAY_MIN, |it| DELAY_MAX.min(2 * it.delay));
+        self.stage = Stage::Waiting(now + delay);
+        self.failure = Some(Failure {
+            kind: error.kind(),
+            text,
+            delay,
+        });
+    }
+}
+
+/// Begins an attempt to open the store.
+fn find(services: &Services) -> Stage {
+    let bytes = services.runtime().scaled(RESERVE_BYTES);
+    let seed = services.runtime().random();
+    let mutant = services.runtime().mutant();
+    let is_member = services.is_clustered();
+    let member = services.runtime().server_name().to_owned();
+    let system = services.options().system_account.clone();
+    Stage::Finding(services.runtime().spawn(move |disk| {
+        let found = match is_member {
+            true => find_as_member(disk, &member, &system).map(|it| Inventory::Member(it.into())),
+            false => find_as_single(disk, seed, mutant),
+        };
+        let found = found.map(|it| (it, OldFiles::find(disk)));
+        (found, files::restore_reserve(disk, bytes))
+    }))
+}
+
+fn find_as_single(disk: &dyn Disk, seed: u64, mutant: Option<Mutant>) -> io::Result<Inventory> {
+    disk.unlock()?;
+    files::replica::check_single(disk)?;
+    let mut directories = files::find_streams(disk, Trust::AfterSync)?;
+    if mutant != Some(Mutant::FirstDirectoryWins) {
+        set_duplicates_aside(disk, &mut directories);
+    }
+    match go_format::import_all(disk, &mut directories, seed) {
+        Ok(refused) => Ok(Inventory::Single(directories, refused)),
+        // An error of the device may pass.
+        Err(error) if error.kind() == ErrorKind::InvalidData => Err(error),
+        Err(error) => Ok(Inventory::Refused(error)),
     }
 }
 
@@ -113,42 +212,23 @@ fn set_duplicates_aside(disk: &dyn Disk, directories: &mut Vec<Directory>) {
 impl Streams {
     pub(super) fn continue_start(&mut self) {
         let now = self.services.runtime().now();
-        if let Start::Joining(job) = &self.start
-            && let Some((inventory, has_space)) = job.take()
-        {
-            self.services.set_disk_full(!has_space, "");
-            self.note_lock(&inventory);
-            self.agent = Some(Agent::new(inventory, &mut self.local()).into());
-            return self.finish_loading();
+        if self.start.retry_at() <= now {
+            self.start.stage = find(&self.services);
         }
-        if let Start::Finding(job) = &self.start
+        if let Stage::Finding(job) = &self.start.stage
             && let Some((found, has_space)) = job.take()
         {
-            let Some(found) = found.transpose() else {
-                self.phase = Phase::Stopped;
-                return;
-            };
             self.services.set_disk_full(!has_space, "");
-            self.note_lock(&found);
-            let found = found.inspect_err(|error| {
-                log::error!("JetStream is unavailable until a restart: {error}")
-            });
-            let found = found.map(|(directories, refused)| {
-                self.keep_names(refused);
-                directories
-            });
-            self.start = found.map_or(Start::Failed, |waiting| Start::Loading {
-                waiting,
-                running: Rc::default(),
-                logged_at: now,
-            });
-            self.open_links();
+            self.end_attempt(found);
+            if self.start.is_member || self.phase == Phase::Stopped {
+                return;
+            }
         }
-        if let Start::Loading {
+        if let Stage::Loading {
             waiting,
             running,
             logged_at,
-        } = &mut self.start
+        } = &mut self.start.stage
         {
             let left = waiting.len() + running.get();
             let running = running.clone();
@@ -169,9 +249,49 @@ impl Streams {
         }
     }
 
-    fn note_lock<T>(&mut self, listed: &io::Result<T>) {
-        let error = listed.as_ref().err().filter(|it| it.kind() == LACKS_KEY);
-        self.locked = error.map(ToString::to_string);
+    /// Goes on with what the job of an attempt has `found`.
+    fn end_attempt(&mut self, found: io::Result<(Inventory, OldFiles)>) {
+        let now = self.services.runtime().now();
+        let found = found.map(|(inventory, old_files)| {
+            self.old_files.set(old_files, &self.services);
+            inventory
+        });
+        match found {
+            Ok(Inventory::Single(waiting, refused)) => {
+                self.start.stage = Stage::Loading {
+                    waiting,
+                    running: Rc::default(),
+                    logged_at: now,
+                };
+                self.keep_names(refused);
+                self.open_links();
+            }
+            Ok(Inventory::Member(inventory)) => {
+                self.start_agent(Ok(*inventory));
+                self.finish_loading();
+            }
+            Ok(Inventory::Refused(error)) if self.phase == Phase::Loading => {
+                log::error!("{error}");
+                self.phase = Phase::Stopped;
+            }
+            Ok(Inventory::Refused(error)) | Err(error) => {
+                self.start.fail(&error, now);
+                if self.start.is_member && self.agent.is_none() {
+                    self.start_agent(Err(error));
+                }
+                self.open_links();
+            }
+        }
+    }
+
+    /// Gives a member its agent. One from a failed attempt has only its routes to pass on.
+    fn start_agent(&mut self, inventory: io::Result<catalogue::Inventory>) {
+        let view = self.agent.take().and_then(|it| it.view());
+        let mut agent = Agent::new(inventory, &mut self.local());
+        if let Some(view) = view {
+            agent.set_view(view, &mut self.groups);
+        }
+        self.agent = Some(agent.into());
     }
 
     /// Returns whether the streams are loaded, and all their subscriptions are in effect.
@@ -198,7 +318,10 @@ impl Streams {
     }
 
     fn finish_loading(&mut self) {
-        self.start = Start::Loaded;
+        self.start.stage = Stage::Loaded;
+        if self.start.failure.take().is_some() {
+            log::info!("JetStream has opened its store, and is available");
+        }
         self.open_links();
         self.tasks.send_to_all(|| Command::Attach);
         let mut usage = Usage::default();

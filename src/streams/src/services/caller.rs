@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use gnatsd_core::link::denials::Denials;
+
 use super::account::Account;
 use crate::api::{self, Advisory, ApiError};
 use crate::links::{Ping, protocol};
@@ -22,7 +24,9 @@ pub(crate) struct Caller {
     /// The value of the header `Nats-Request-Info`.
     pub(crate) client: Vec<u8>,
     /// A subject that the client is known to be allowed to publish to, in the stream's account.
-    pub(crate) may_publish: Option<String>,
+    pub(crate) may_publish: Option<Box<str>>,
+    /// The subjects that the client, or a leaf connection on its way, is denied.
+    pub(crate) denials: Option<Rc<Denials>>,
     /// The cluster of the client, if it has one.
     pub(crate) cluster: Box<str>,
     /// The cluster to which another one has passed the request, or an empty string.
@@ -42,7 +46,8 @@ impl Caller {
     /// Returns about how many bytes the request takes while it waits.
     pub(crate) fn weight(&self) -> usize {
         let headers = 2 * self.client.len() + self.passed_to.len() + self.known_identity.len();
-        1024 + self.reply.len() + self.subject.len() + headers + 2 * self.body.len()
+        let denials = self.denials.as_ref().map_or(0, |it| it.memory_bytes());
+        1024 + denials + self.reply.len() + self.subject.len() + headers + 2 * self.body.len()
     }
 
     /// Returns the successful answer with a body.
@@ -72,10 +77,11 @@ impl Caller {
     /// again. The level that it requires has been checked. Only the `cluster` with this name takes
     /// it, unless that is empty.
     pub(crate) fn repeat(&self, cluster: &str, out: &mut Vec<u8>) {
+        let marked = self.denials.as_ref().map(|it| it.mark(b""));
         protocol::Message {
             subject: &self.subject,
             reply: &self.reply,
-            headers: protocol::Headers::copy(&mut Vec::new(), b"", &[])
+            headers: protocol::Headers::copy(&mut Vec::new(), &marked.unwrap_or_default(), &[])
                 .text("Request-Info", &self.client)
                 .text("Passed-To", cluster)
                 .end(),

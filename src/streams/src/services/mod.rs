@@ -4,7 +4,9 @@ mod account;
 mod allowance;
 mod caller;
 mod definitions;
+pub(crate) mod denied;
 mod deposit;
+mod erasures;
 mod foreign;
 mod health;
 mod name;
@@ -22,6 +24,7 @@ pub(crate) use self::account::{Account, Accounts, Listed, Summary};
 pub(crate) use self::allowance::{Allowance, Demand};
 pub(crate) use self::caller::{Answer, Caller, Unparsed};
 pub(crate) use self::deposit::{Deposit, DepositAnswer, DepositBatch, Deposited, SharedDeposit};
+pub(crate) use self::erasures::{ErasedTimes, Erasures};
 pub(crate) use self::foreign::ForeignEntry;
 pub(crate) use self::health::{Ailment, Handicap, HealthReport, MemberHealth, is_clock_wrong};
 pub(crate) use self::name::StreamName;
@@ -91,6 +94,7 @@ pub(crate) struct Services {
     health: RefCell<MemberHealth>,
     shared_log: RefCell<SharedLog>,
     lost_messages: Cell<u64>,
+    erasures: Erasures,
     connections: Cell<u64>,
 }
 
@@ -118,6 +122,7 @@ impl Services {
             health: RefCell::default(),
             shared_log: RefCell::default(),
             lost_messages: Cell::new(0),
+            erasures: Erasures::default(),
             connections: Cell::new(0),
         }
     }
@@ -132,6 +137,10 @@ impl Services {
 
     pub(crate) fn post(&self) -> &Rc<Post> {
         &self.post
+    }
+
+    pub(crate) fn erasures(&self) -> &Erasures {
+        &self.erasures
     }
 
     /// Returns the options. The borrow must end before a task waits.

@@ -5,6 +5,7 @@ use std::fmt;
 use gnatsd_core::quote::Printable;
 
 /// The names of a stream and of its account. It is displayed as the start of a log line.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamName {
     account: String,
     stream: String,
@@ -20,6 +21,10 @@ impl StreamName {
 
     pub(crate) fn account(&self) -> &str {
         &self.account
+    }
+
+    pub(crate) fn stream(&self) -> &str {
+        &self.stream
     }
 }
 

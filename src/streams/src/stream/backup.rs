@@ -5,8 +5,10 @@
 
 use std::rc::Rc;
 
+use gnatsd_core::link::denials::Denials;
 use serde_json::{Value, json};
 
+use super::denied::check_backup;
 use super::failure::{Failure, refuse_if};
 use crate::api::{ApiError, MILLISECOND, SECOND, SnapshotRequest, StreamEvent, status, subjects};
 use crate::commit::Gate;
@@ -17,7 +19,7 @@ use crate::interface::{LinkId, Nanos, Pacing, Receivers};
 use crate::links::protocol::{self, Message};
 use crate::links::{Address, PendingAnswer, Purpose};
 use crate::runtime::NEVER;
-use crate::services::{Account, Services};
+use crate::services::{Account, Caller, Services};
 use crate::store::Fault;
 use crate::subjects::Filter;
 
@@ -44,6 +46,10 @@ const TURN_BYTES: usize = 1 << 20;
 struct Backup {
     /// The header `Nats-Request-Info` of the request, for the advisories.
     client: Vec<u8>,
+    /// The subjects that the client must not get.
+    denials: Option<Rc<Denials>>,
+    /// Whether the backup has come to a message of such a subject, which ends it.
+    is_denied: bool,
     started: Nanos,
     /// The link that sends the chunks, and receives their acknowledgements.
     link: LinkId,
@@ -120,7 +126,7 @@ impl Backup {
             return Ok(false);
         }
         let mut bytes = 0;
-        while bytes < TURN_BYTES {
+        while bytes < TURN_BYTES && !self.is_denied {
             if !self.is_written && self.writer.ready_bytes() < self.chunk_bytes {
                 bytes += self.copy_next(contents).await?;
             } else if self.writer.ready_bytes() == 0 {
@@ -143,13 +149,17 @@ impl Backup {
         let all = Filter::default();
         let next = contents.search().next(self.next, &all).await?;
         if let Some(entry) = next.filter(|entry| entry.sequence <= self.last) {
-            self.writer
-                .add_message(contents.search().read(&entry).await?);
+            let record = contents.search().read(&entry).await?;
+            let denials = self.denials.as_deref();
+            self.is_denied = denials.is_some_and(|it| it.withholds(record.subject, record.headers));
+            if !self.is_denied {
+                self.writer.add_message(record);
+            }
             self.next = entry.sequence + 1;
             self.missing = self.missing.saturating_sub(1);
             contents
                 .runtime()
-                .pace(20 + entry.length as usize / 4)
+                .pace(20 + entry.length as usize / 4 + denials.map_or(0, Denials::work))
                 .await;
             return Ok(entry.length as usize);
         }
@@ -228,6 +238,13 @@ fn chosen_size(wanted: i64, default: usize, max: i64) -> usize {
     }
 }
 
+/// Returns the size of a chunk in bytes, and the number of chunks in the window.
+fn chunks_of(request: &SnapshotRequest) -> (usize, usize) {
+    let chunk_bytes = chosen_size(request.chunk_size, 128 << 10, 1 << 20);
+    let window_bytes = chosen_size(request.window_size, 8 << 20, 32 << 20);
+    (chunk_bytes, (window_bytes / chunk_bytes).max(1))
+}
+
 /// The backups of one stream that are in progress.
 pub(super) struct Backups {
     account: Rc<Account>,
@@ -258,7 +275,7 @@ impl Backups {
     pub(super) async fn start(
         &mut self,
         request: SnapshotRequest,
-        client: &[u8],
+        caller: &Caller,
         contents: &mut Contents,
         gate: &mut Gate,
     ) -> Result<Value, Failure> {
@@ -266,6 +283,9 @@ impl Backups {
             self.running.len() >= BACKUPS_MAX,
             ApiError::snapshot_failed("too many snapshots in progress"),
         )?;
+        if let Some(denials) = &caller.denials {
+            check_backup(denials, &request.deliver_subject, contents).await?;
+        }
         let runtime = self.account.runtime();
         let mut state = contents.state().await?;
         let now = runtime.now();
@@ -284,8 +304,7 @@ impl Backups {
         if !request.no_consumers {
             archive_consumers(contents, &mut writer).await;
         }
-        let chunk_bytes = chosen_size(request.chunk_size, 128 << 10, 1 << 20);
-        let window_bytes = chosen_size(request.window_size, 8 << 20, 32 << 20);
+        let (chunk_bytes, chunks_max) = chunks_of(&request);
         let subject = request.deliver_subject;
         let reply = subjects::backup_replies(&contents.config().name, &runtime.random_name(22));
         let links = self.account.services().links();
@@ -297,7 +316,9 @@ impl Backups {
         };
         links.subscribe(link, &format!("{reply}.>"), "", address);
         self.running.push(Backup {
-            client: client.into(),
+            client: caller.client.clone(),
+            denials: caller.denials.clone(),
+            is_denied: false,
             started: now,
             question: Some(links.ask(link, subject.as_bytes(), Receivers::Literal)),
             link,
@@ -306,7 +327,7 @@ impl Backups {
             writer,
             chunk_bytes,
             chunks: 0,
-            chunks_max: (window_bytes / chunk_bytes).max(1),
+            chunks_max,
             next: state.first_seq,
             last: state.last_seq,
             missing: state.messages,
@@ -316,7 +337,7 @@ impl Backups {
             timer: now,
         });
         gate.advise(StreamEvent::SnapshotCreate {
-            client,
+            client: &caller.client,
             state: &state,
         });
         Ok(json!({ "config": **contents.config(), "state": state }))
@@ -352,6 +373,7 @@ impl Backups {
             let advanced = backup.advance(services, contents, gate).await;
             let result = match advanced {
                 Ok(true) => Ok(()),
+                Ok(false) if backup.is_denied => Err(status::DENIED),
                 Ok(false) if services.runtime().now() < backup.deadline => continue,
                 Ok(false) if backup.question.is_some() => Err(status::NO_INTEREST),
                 Ok(false) => Err(status::NO_FLOW_RESPONSE),

@@ -3,9 +3,9 @@
 use serde_json::json;
 
 use super::consumer_calls::{ConsumerCalls, timers};
-use super::dead_letters;
 use super::failure::{Failure, refuse_if};
 use super::sources::Sources;
+use super::{dead_letters, denied};
 use crate::api::{
     self, ApiError, ClusterInfo, DeleteRequest, InfoRequest, Page, PurgeRequest, Request,
     SUBJECTS_PAGE, Storage, StreamCall, StreamConfig, StreamInfo,
@@ -61,6 +61,9 @@ pub(super) async fn answer(
         }
         _ => return Err(ApiError::BAD_REQUEST.into()),
     };
+    if let Some(denials) = &caller.denials {
+        Box::pin(denied::check_call(denials, &call, account, contents)).await?;
+    }
     let mut consumers = ConsumerCalls {
         account,
         contents,

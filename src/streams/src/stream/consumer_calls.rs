@@ -672,7 +672,7 @@ impl ConsumerCalls<'_> {
             _ if reply.is_empty() => return,
             _ if !level.is_none_or(api::is_level_supported) => status::REQUIRED_API_LEVEL,
             Some(consumer) if is_serving => {
-                return consumer.pull(reply, payload, store, &mut context).await;
+                return consumer.pull(message, store, &mut context).await;
             }
             Some(consumer) => {
                 let request = PullRequest::parse(payload, consumer.config());

@@ -5,12 +5,14 @@
 
 use std::io::Write;
 
-use crate::api::{self, GetRequest, StoredMessage, StreamConfig, Time, status};
+use gnatsd_core::link::denials::Denials;
+
+use crate::api::{self, ApiError, GetRequest, StoredMessage, StreamConfig, Time, status};
 use crate::commit::Gate;
 use crate::contents::Contents;
 use crate::format::{Entry, HEAD_BYTES, Record, SEQUENCE_MAX};
 use crate::links::protocol::{self, Headers, Message};
-use crate::services::Account;
+use crate::services::{Account, Caller};
 use crate::store::{Fault, Store};
 use crate::subjects::Filter;
 
@@ -70,12 +72,16 @@ async fn select(
 pub(super) async fn get(
     store: &mut Store,
     request: &GetRequest,
-) -> Result<Option<StoredMessage>, Fault> {
+    caller: &Caller,
+) -> Result<Result<StoredMessage, ApiError>, Fault> {
     let Some(entry) = select(store, request, request.last_by_subj.as_bytes()).await? else {
-        return Ok(None);
+        return Ok(Err(ApiError::NO_MESSAGE_FOUND));
     };
     let record = store.read(&entry).await?;
-    Ok(Some(StoredMessage::new(
+    if (caller.denials.as_ref()).is_some_and(|it| it.withholds(record.subject, record.headers)) {
+        return Ok(Err(ApiError::denied()));
+    }
+    Ok(Ok(StoredMessage::new(
         record.sequence,
         record.time,
         record.subject,
@@ -97,6 +103,7 @@ pub(super) fn is_for_origin(account: &Account, config: &StreamConfig, message: M
 /// A request to `$JS.API.DIRECT.GET`, and how much of it has been answered.
 pub(super) struct DirectGet<'a> {
     message: Message<'a>,
+    denials: Option<Box<Denials>>,
     batch: Option<Box<Batch>>,
 }
 
@@ -127,6 +134,7 @@ impl<'a> DirectGet<'a> {
     pub(super) fn new(message: Message<'a>) -> Self {
         Self {
             message,
+            denials: Denials::parse(message.headers).map(Box::new),
             batch: None,
         }
     }
@@ -158,8 +166,9 @@ impl<'a> DirectGet<'a> {
                 let subject = subject.unwrap_or(request.last_by_subj.as_bytes());
                 if let Some(entry) = select(contents.search(), &request, subject).await? {
                     let out = gate.revealing(entry.sequence);
-                    return send(contents, out, message.reply, &entry, &request, None, buffer)
-                        .await;
+                    let to = (message.reply, self.denials.as_deref());
+                    let sent = send(contents, out, to, &entry, &request, None, buffer);
+                    return sent.await.map(drop);
                 }
                 status::MESSAGE_NOT_FOUND
             }
@@ -188,16 +197,10 @@ impl<'a> DirectGet<'a> {
         };
         while let Some(entry) = batch.next(contents.search()).await? {
             let place = Some((batch.pending, batch.previous));
-            send(
-                contents,
-                gate.events(),
-                reply,
-                &entry,
-                request,
-                place,
-                buffer,
-            )
-            .await?;
+            let to = (reply, self.denials.as_deref());
+            if !send(contents, gate.events(), to, &entry, request, place, buffer).await? {
+                return Ok(());
+            }
             batch.previous = entry.sequence;
             batch.sent_bytes += u64::from(entry.length) - HEAD_BYTES as u64;
             if batch.sent_bytes >= or_endless(request.max_bytes)
@@ -273,23 +276,27 @@ impl Batch {
     }
 }
 
-/// Appends a stored message to `out`. In a batch, `place` has the number of following messages and
-/// the sequence of the previous one.
+/// Appends a stored message to `out`, and returns `true`, or else the status that it is denied. In
+/// a batch, `place` has the number of following messages and the sequence of the previous one.
 async fn send(
     contents: &mut Contents,
     out: &mut Vec<u8>,
-    reply: &[u8],
+    (reply, denials): (&[u8], Option<&Denials>),
     entry: &Entry,
     request: &GetRequest,
     place: Option<(u64, u64)>,
     buffer: &mut Vec<u8>,
-) -> Result<(), Fault> {
+) -> Result<bool, Fault> {
     contents
         .runtime()
-        .pace(100 + entry.length as usize / 32)
+        .pace(100 + entry.length as usize / 32 + denials.map_or(0, Denials::work))
         .await;
     let config = contents.config().clone();
     let record = contents.search().read(entry).await?;
+    if denials.is_some_and(|it| it.withholds(record.subject, record.headers)) {
+        protocol::status(out, reply, status::DENIED, &[]);
+        return Ok(false);
+    }
     let (pending, previous) = place.unzip();
     let headers = describe(buffer, &record, &config.name)
         .number("Num-Pending", pending)
@@ -302,5 +309,5 @@ async fn send(
         payload: record.payload,
     }
     .publish(out);
-    Ok(())
+    Ok(true)
 }

@@ -21,6 +21,7 @@ mod checks;
 mod consumer_calls;
 mod counters;
 mod dead_letters;
+mod denied;
 mod deposit;
 mod failure;
 mod fast_batches;
@@ -615,10 +616,8 @@ impl Stream {
                 return Ok(Reply::new(caller, &self.info().await?));
             }
             Request::Stream(_, StreamCall::Get(request)) => loop {
-                match get::get(self.contents.search(), &request).await {
-                    Ok(found) => {
-                        break json!({ "message": found.ok_or(ApiError::NO_MESSAGE_FOUND)? });
-                    }
+                match get::get(self.contents.search(), &request, caller).await {
+                    Ok(found) => break json!({ "message": found? }),
                     Err(fault) => self.lose(fault).await?,
                 }
             },
@@ -627,7 +626,7 @@ impl Stream {
                 let gate = self.committer.gate();
                 let started = self
                     .backups
-                    .start(request, &caller.client, &mut self.contents, gate);
+                    .start(request, caller, &mut self.contents, gate);
                 started.await?
             }
             request => {

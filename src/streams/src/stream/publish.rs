@@ -5,6 +5,7 @@ use std::io;
 use std::rc::Rc;
 
 use gnatsd_core::auth::CALLOUT_SUBJECT;
+use gnatsd_core::subject::matches;
 
 use super::batch_checks::CheckedBatch;
 use super::checks::{check_discard_new, check_headers, check_size};
@@ -133,7 +134,9 @@ impl Intake {
         }
         let subject = self.transformed(message.subject, &mut buffers.subject);
         let record = contents.next_record(subject, message.headers, message.payload);
-        let result = if contents.config().allow_batched
+        let result = if message.reply.starts_with(api::subjects::ACK.as_bytes()) {
+            Box::pin(self.accept_delivery(contents, committer, message)).await
+        } else if contents.config().allow_batched
             && let Some(label) = fast_batches::find_label(message)
         {
             let reply = reply_subject(contents.config(), message);
@@ -208,6 +211,36 @@ impl Intake {
         }
         self.store(contents, committer, record).await?;
         Ok(Accepted::Stored(record.sequence))
+    }
+
+    /// Stores the delivery of a consumer whose receiver is this stream.
+    ///
+    /// Its subject and headers are stored ones, and no permission has seen them as a publish. So it
+    /// must not pass for another message of the stream, must keep the subject that deny lists
+    /// judge, and schedules nothing.
+    async fn accept_delivery(
+        &self,
+        contents: &mut Contents,
+        committer: &mut Committer,
+        message: Message<'_>,
+    ) -> Result<Accepted, Failure> {
+        let config = contents.config();
+        contents.runtime().charge(2 * config.subjects.len());
+        let has_rules =
+            self.transform.is_some() || self.republish.is_some() || !config.sources.is_empty();
+        refuse_if(
+            has_rules
+                || config
+                    .subjects
+                    .iter()
+                    .any(|it| matches(it.as_bytes(), message.subject)),
+            ApiError::store_failed("the stream does not take this delivery"),
+        )?;
+        let mut unscheduled = Vec::new();
+        let headers = Headers::copy(&mut unscheduled, message.headers, &["Nats-Schedule"]).end();
+        let record = contents.next_record(message.subject, headers, message.payload);
+        self.accept(contents, committer, record, &mut Vec::new())
+            .await
     }
 
     /// Stores the message of a fast batch. The caller answers only if this fails.

@@ -303,11 +303,13 @@ fn check_filter(filter: &str, qos: u8) -> Result<u8, Reason> {
     pattern.map(|_| qos).ok_or(Reason::InvalidFilter)
 }
 
-/// Checks that any subject of a NATS client gives a valid topic, or none.
+/// Checks that any subject of a NATS client gives a valid topic of its own, or none.
 fn check_subject(literal: &[u8]) {
     let mut name = Vec::new();
     if topic::push_topic(&mut name, literal).is_some() {
-        assert!(str::from_utf8(&name).is_ok_and(is_valid_topic_name));
+        let (name, mut back) = (str::from_utf8(&name).expect("text"), Vec::new());
+        assert!(is_valid_topic_name(name));
+        assert!(topic::push_subject(&mut back, name).is_some() && back == literal);
     }
 }
 

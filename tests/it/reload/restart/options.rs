@@ -457,7 +457,10 @@ impl Random {
         let kept = self.choose(&ways);
         settings.retain(|setting| {
             let is_way = ways.iter().any(|way| way.contains(&setting.name));
-            !is_way || kept.contains(&setting.name)
+            match setting.name {
+                "default_permissions" => kept == ["users"],
+                _ => !is_way || kept.contains(&setting.name),
+            }
         });
     }
 

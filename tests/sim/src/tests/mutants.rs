@@ -138,5 +138,6 @@ fn pausing_a_responder_is_needed() {
 
 #[test]
 fn hiding_imported_requests_from_streams_is_needed() {
-    assert_found(Mutant::PublicRequests, 1, &[Fault::Unexpected]);
+    // The importer gets the request without its `Nats-Request-Info`.
+    assert_found(Mutant::PublicRequests, 1, &[Fault::Corrupt]);
 }

@@ -241,8 +241,7 @@ impl World<'_> {
 
     fn fail_reads_for_a_while(&mut self, name: &str) {
         self.count("passing read errors");
-        // A server that cannot read its key needs a restart.
-        let is_at_start = self.random.chance(50) && !keys::are_used();
+        let is_at_start = self.random.chance(50);
         let mut tried = self.fork(|disk| disk.set_away(is_at_start));
         tried.disk().set_away(true);
         tried.try_request(Message::api(

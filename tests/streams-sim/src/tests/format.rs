@@ -19,7 +19,7 @@ pub(super) fn recorded(kind: &str) -> Vec<SimulatedDisk> {
         let name = entry.file_name().into_string().unwrap();
         match name.rsplit_once('-').map_or("", |it| it.0) {
             other if other == kind => all.push(sample::load(&entry.path())),
-            "" | "cluster" | "shared" | "sources" => {}
+            "" | "cluster" | "encrypted" | "shared" | "sources" => {}
             _ => panic!("no test opens {name}"),
         }
     }

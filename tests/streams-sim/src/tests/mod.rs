@@ -17,6 +17,7 @@ mod dead_letters;
 mod devices;
 mod direct_gets;
 mod disk;
+mod encryption;
 mod fairness;
 mod fast_batches;
 mod format;

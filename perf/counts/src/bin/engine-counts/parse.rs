@@ -9,6 +9,7 @@ const LIMITS: ParseLimits = ParseLimits {
     control_line_bytes_max: 4096,
     payload_bytes_max: 1 << 20,
     headers: true,
+    schedules: true,
 };
 /// Number of operations in the input buffer, roughly what one read from a busy publisher returns.
 const OPS: usize = 1000;

@@ -29,7 +29,7 @@ fn default_permissions_stay_in_their_account_in_any_order() {
 }
 
 #[test]
-fn only_in_an_account_or_with_mqtt_a_missing_list_allows_everything() {
+fn only_in_an_account_a_missing_list_allows_everything() {
     let denials = |block: &str, permissions: &str| {
         let users = format!("users: [{{user: a, pass: p, permissions {{ {permissions} }} }}]");
         let text = block.replace('@', &users);
@@ -40,11 +40,10 @@ fn only_in_an_account_or_with_mqtt_a_missing_list_allows_everything() {
     };
     let (account, default) = ("accounts { A { @ } }", "authorization { @ }");
     assert_eq!(denials(default, "pub: x"), ([false, true], 1));
-    let [with_port, without] =
-        ["port: 1", "ack_wait: 1"].map(|it| format!("{default}\nmqtt {{ {it} }}"));
-    assert_eq!(denials(&with_port, "pub: x"), ([false, false], 1));
-    assert_eq!(denials(&with_port, "pub: x, sub: []"), ([false, true], 1));
-    assert_eq!(denials(&without, "pub: x").0, [false, true]);
+    let [with_mqtt, account_with_mqtt] =
+        [default, account].map(|it| format!("{it}, mqtt {{ port: 1 }}"));
+    assert_eq!(denials(&with_mqtt, "pub: x, sub: []"), ([false, true], 1));
+    assert_eq!(denials(&account_with_mqtt, "pub: x"), ([false, false], 0));
     assert_eq!(denials(account, "pub: x"), ([false, false], 0));
     assert_eq!(denials(account, "sub: []"), ([false, true], 1));
     assert_eq!(

@@ -18,6 +18,7 @@ use crate::entries::{self, STRICT};
 use crate::error::{LoginError, Reason};
 use crate::findings::Findings;
 use crate::options::logins::USERS;
+use crate::options::port_logins;
 use crate::values::{self, text};
 
 /// Content of the block, or of one of its users.
@@ -109,6 +110,7 @@ pub(super) fn read(draft: &mut LeafDraft, entry: &Entry, findings: &mut Findings
     if let Some(timeout) = login.timeout {
         draft.options.authorization.timeout = timeout;
     }
+    draft.options.is_open_on_purpose = port_logins::asks_for_nothing(entry);
     let has_single = !login.user.is_empty() || login.nkey.is_some();
     draft.options.account = login.account.clone().filter(|_| !has_single);
     draft.options.authorization.users = match login.users.take() {

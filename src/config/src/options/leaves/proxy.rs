@@ -99,7 +99,9 @@ fn set_url(proxy: &mut ProxyOptions, text: &str) -> Result<(), Reason> {
     let url = Url::parse(text)
         .ok()
         .filter(|it| text.starts_with("http://") && !it.host.is_empty());
-    let Url { user, host, port } = url
+    let Url {
+        user, host, port, ..
+    } = url
         .ok_or_else(|| Reason::Leaf("the url of a proxy must look like http://host:port".into()))?;
     proxy.address = Some(Address { host, port });
     if let Some((user, password)) = user {

@@ -257,10 +257,6 @@ fn warnings_of_the_file() {
             "t.conf:1:60: unknown field \"bagus\"",
         ]
     );
-    assert_eq!(
-        file_warnings("authorization { user: a, permissions: {publish: x, subscribe: x} }"),
-        ["t.conf:1:26: permissions without a list of users have no effect"]
-    );
     for (text, seconds) in [("61", "61"), ("60.5", "60.5"), ("\"2m\"", "120")] {
         let expected = format!(
             "t.conf:1:26: timeout of {seconds} seconds is high, consider keeping it under 60 seconds; \
@@ -295,4 +291,14 @@ fn no_secret_is_shown() {
         shown.contains("\"a\"") && !shown.contains("geheim"),
         "{shown}"
     );
+}
+
+#[test]
+fn permissions_without_a_list_of_users_are_refused() {
+    let account = "accounts { A { users: [{user: b, password: p}] } }";
+    for (login, rest) in [("user: a", ""), ("token: t", ""), ("", ""), ("", account)] {
+        let text = format!("authorization {{ permissions {{ pub: x, sub: x }}, {login} }}\n{rest}");
+        let found = crate::test_support::errors(&text).concat();
+        assert!(found.contains("would restrict nobody"), "{text}: {found}");
+    }
 }

@@ -25,6 +25,7 @@ pub(crate) const INTERNAL_LIMITS: ParseLimits = ParseLimits {
     control_line_bytes_max: i32::MAX as usize,
     payload_bytes_max: -1,
     headers: true,
+    schedules: true,
 };
 
 /// The internal clients of a shard.

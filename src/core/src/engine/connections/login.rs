@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::connection::{FinalRead, LoginGate};
 use super::{Connections, Farewell, Protocol, Wait};
 use crate::auth::{Login, LoginName, Notice, Refusal, User};
-use crate::client::{CloseReason, Screening};
+use crate::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
 use crate::engine::schedule::prices::{CONNECT_WORK, SIGNATURE_WORK};
@@ -312,10 +312,6 @@ impl Connections {
             return false;
         }
         let has_other_permissions = self.set_permissions(key, permissions);
-        // The review sets the flag again.
-        if has_other_permissions {
-            self[key].client.screening = Screening::Possible;
-        }
         if has_other_permissions | has_other_imports {
             self.review(cx, interest, key);
         }

@@ -20,6 +20,7 @@ mod output;
 mod reload;
 mod rights;
 mod slow_subjects;
+mod stored_rights;
 mod terms;
 mod throttle;
 mod timers;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use super::{Connection, Connections, Protocol, Wait};
 use crate::accounts::StreamImport;
-use crate::client::Screening;
 use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::refs::ConnRef;
@@ -96,7 +95,7 @@ impl Connection {
     /// Returns whether the permission lists let the client publish to a subject without a reply
     /// permit.
     pub(crate) fn may_always_publish(&self, subject: &[u8]) -> bool {
-        (self.rights.as_ref()).is_none_or(|rights| rights.permissions().may_publish(subject))
+        (self.rights.as_ref()).is_none_or(|rights| rights.permissions().client_may_publish(subject))
     }
 
     /// Permits the client to publish to `reply`, if it has `allow_responses`.
@@ -104,22 +103,6 @@ impl Connection {
         if let Some(rights) = &mut self.rights {
             rights.allow_reply(reply, now);
         }
-    }
-
-    /// Returns whether the deny list can apply to the subject of a stored message. As in
-    /// nats-server, a client that only subscribes to its inboxes receives every stored subject.
-    #[inline]
-    pub(crate) fn checks_stored_subjects(&self) -> bool {
-        self.rights.is_some()
-            && (self.client.screening == Screening::OverlapsDenial || self.waits_for(Wait::Review))
-    }
-
-    /// Returns whether the deny list keeps `subject` from `sub`.
-    pub(crate) fn is_denied(&self, sub: &Sub, subject: &[u8]) -> bool {
-        // A session checks the topic of a stored message itself.
-        !self.is_for_session(sub.subject())
-            && (self.rights.as_ref())
-                .is_some_and(|it| it.permissions().denies_delivery(subject, sub.queue()))
     }
 
     /// Returns whether `sub` may get a message for `subject`, although the check against new
@@ -159,21 +142,25 @@ impl Connections {
         subject: &[u8],
         queue: Option<&[u8]>,
     ) -> Verdict {
-        let of_leaf = self.wires.get(key).and_then(|it| it.outbound.as_deref());
+        let wire = self.wires.get(key);
+        let of_leaf = wire.and_then(|it| it.outbound.as_deref());
         let of_routes = cx.config.cluster.as_ref().and_then(|c| c.export.as_deref());
         let of_routes = of_routes.filter(|_| !self[key].peer.is_gateway());
         match (of_leaf, of_routes) {
             (None, None) => Some(None),
             _ if !is_valid_subscription(subject) => Some(None),
-            (Some(lists), _) if is_loop_subject(subject) => Some(lists.filter_for(subject, queue)),
+            (Some(lists), _) if is_loop_subject(subject) => {
+                Some(lists.filter_for_server(subject, queue))
+            }
             (Some(lists), _) => {
                 cx.quota
                     .charge(subject.len() + lists.denied_tokens() * DENIED_TOKEN_WORK);
-                lists.narrow(subject, queue)
+                // A nats-server would take the copy of an allowed topic for a violation.
+                lists.narrow(subject, queue, wire.is_some_and(|it| it.has_via))
             }
             (None, Some(export)) => export
                 .may_subscribe(subject, queue)
-                .then(|| export.filter_for(subject, queue)),
+                .then(|| export.filter_for_server(subject, queue)),
         }
     }
 
@@ -280,8 +267,8 @@ impl Connections {
                 &self.permits,
             ))
         };
+        connection.client.has_denials = permissions.as_ref().is_some_and(|it| it.has_denials());
         connection.rights = permissions.map(checker);
-        connection.client.screening = connection.client.screening.max(Screening::Possible);
         true
     }
 
@@ -352,9 +339,6 @@ impl Connections {
             };
             match verdict {
                 Some(filter) => {
-                    if filter.is_some() {
-                        self[key].client.screening = Screening::OverlapsDenial;
-                    }
                     interest.set_filter(id, filter);
                     self[key].update_shadows(interest, id, false);
                     interest.rotate(&mut self[key].subs);

@@ -95,6 +95,9 @@ pub(crate) struct Wire {
     pub(crate) origin: Rc<[u8]>,
     /// Subscribe permissions with the subjects that may leave on a leaf connection.
     pub(crate) outbound: Option<Arc<Permissions>>,
+    /// The deny lists that are configured for a leaf connection, if it has any. Unlike `outbound`,
+    /// they also apply to the subjects of stored messages.
+    pub(crate) denials: Option<Box<Permissions>>,
     /// Number of the last message for which the connection was chosen.
     pub(crate) chosen_for: Cell<u64>,
     /// Earliest time of the next log line about dropped messages.
@@ -124,8 +127,8 @@ pub(crate) struct Wire {
     pub(crate) notices_due: Time,
     /// Bytes from routes since the last look at their subjects.
     pub(crate) routed_bytes: usize,
-    /// Whether a message needs only its line of dialect two: no reply permit, and no slow or
-    /// wrapped subject.
+    /// Whether a message needs only its line of dialect two: no reply permit, no deny list, and no
+    /// slow or wrapped subject.
     pub(crate) is_plain: bool,
     /// Largest body that was sent in bytes, or 0 if none was larger than a line may be.
     pub(crate) largest_body: Cell<usize>,
@@ -156,6 +159,7 @@ impl Wire {
     /// Brings `is_plain` up to date after a change of the slow or the wrapped subjects.
     pub(crate) fn choose_path(&mut self) {
         self.is_plain = self.dialect == Dialect::Two
+            && self.denials.is_none()
             && self.slow_subjects.count() == 0
             && self.wrapped.next_end().is_none();
     }
@@ -175,6 +179,7 @@ impl Wire {
             name: Box::default(),
             origin: Rc::default(),
             outbound: None,
+            denials: None,
             chosen_for: Cell::new(0),
             next_warning: Time::ZERO,
             was_full: false,

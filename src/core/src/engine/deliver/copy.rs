@@ -7,7 +7,7 @@ use super::Reach;
 use super::groups::{Among, Member, choose_member};
 use super::servers::{Chosen, Passing};
 use super::traces::Traces;
-use crate::client::{ChunkPool, Outbox, Screening};
+use crate::client::{ChunkPool, Outbox};
 use crate::engine::connections::{Connection, Connections};
 use crate::engine::context::Context;
 use crate::engine::output::mark_backlog;
@@ -415,6 +415,9 @@ impl<'a> Fanout<'a> {
                 return self.copy_traced(target, message, id);
             }
         }
+        if !is_verbatim && self.set.has_importers() && self.subs[target.sub].parent().is_some() {
+            return self.copy_to_importer(target, message);
+        }
         self.copy_unchecked(target, message, is_verbatim)
     }
 
@@ -453,13 +456,10 @@ impl<'a> Fanout<'a> {
     #[inline]
     fn is_withheld(&mut self, target: &Target, message: &Envelope<'_>) -> bool {
         let connection = &self.connections[target.conn];
-        if connection.client.screening == Screening::Never {
-            return false;
-        }
-        connection.checks_stored_subjects()
+        connection.client.has_denials
             && (message.line().reply.and_then(split_stream_reply)).is_some_and(|(_, subject)| {
                 self.meter.charge(SKIP_WORK + subject.len());
-                connection.is_denied(&self.subs[target.sub], subject)
+                connection.is_denied(&self.subs[target.sub], subject, message.split_body().0)
             })
     }
 

@@ -199,7 +199,8 @@ struct Line<'a> {
     bytes_max: usize,
 }
 
-/// Returns the line for a client, or `None` if the tail must be changed.
+/// Returns the line for a client, or `None` if the tail must be changed. That may be necessary for
+/// an importer if there are headers.
 #[inline(always)]
 fn client_line<'a>(
     message: &Envelope<'_>,
@@ -208,7 +209,7 @@ fn client_line<'a>(
 ) -> Option<Line<'a>> {
     let start: &[u8] = match message.headers_len {
         0 => b"MSG ",
-        _ if connection.client.headers => b"HMSG ",
+        _ if connection.client.headers && sub.parent().is_none() => b"HMSG ",
         _ => return None,
     };
     Some(Line {
@@ -228,7 +229,9 @@ fn server_line<'a>(
     buffer: &'a mut Option<LineStart>,
 ) -> Option<Line<'a>> {
     let wire = wires.get(sub.conn()).filter(|_| is_only_content(message))?;
-    if wire.side == Side::Outbound && wires.may_wrap(message.account, now) {
+    if wire.side == Side::Outbound && wires.may_wrap(message.account, now)
+        || message.headers_len > 0 && sub.parent().is_some()
+    {
         return None;
     }
     Some(Line {
@@ -363,7 +366,7 @@ fn copy_stored<'a, F: Feed<'a>>(
     if !connection.is_open()
         || !connection.is_client()
         || connection.is_watched()
-        || connection.checks_stored_subjects()
+        || connection.client.has_denials
     {
         return false;
     }

@@ -21,6 +21,7 @@ mod feed;
 mod forward;
 mod groups;
 mod held;
+mod importers;
 mod picks;
 mod pipeline;
 mod relay;
@@ -35,6 +36,7 @@ use super::parts::Parts;
 use super::peers::{TraceId, Unanswered};
 use super::refs::Source;
 use super::schedule::Step;
+use crate::accounts::CLIENT_LISTS;
 use crate::interest::{AccountId, ConnKey, SearchId};
 use crate::proto::{Publish, trace};
 use copy::Fanout;
@@ -113,7 +115,9 @@ impl Deliveries {
         publish: &Publish<'_>,
     ) -> TraceId {
         let is_only = trace::is_only_traced(publish.header_bytes());
-        let id = self.scratch.requests.next_trace(is_only);
+        let may_list = |it: &str| parts.connections[from.0].may_always_publish(it.as_bytes());
+        let is_restricted = !CLIENT_LISTS.map(may_list).contains(&true);
+        let id = self.scratch.requests.next_trace(is_only, is_restricted);
         self.scratch.traces.begin(parts, edge, id, from, publish);
         id
     }

@@ -84,12 +84,12 @@ impl<'a> Plan<'a> {
 impl Fanout<'_> {
     /// Returns whether the [series](crate::engine::deliver::Feed) that begins with `message` can
     /// contain runs. Each message for a queue group needs its own choice, and a run in a batch has
-    /// no headers.
+    /// no headers. An importer can get other headers for each message.
     #[inline(always)]
     pub(super) fn may_run(&self, message: &Envelope<'_>, is_local: bool) -> bool {
         (self.set.groups.is_empty() || self.progress.reach == Reach::ThisShard)
             && !self.set.has_short_prefixes()
-            && (is_local || message.headers_len == 0)
+            && (message.headers_len == 0 || is_local && !self.set.has_importers())
             && self.stop_at > 0
     }
 

@@ -18,7 +18,9 @@ use crate::engine::peers::{Detour, Envelope};
 use crate::engine::refs::{Origin, Source};
 use crate::engine::schedule::prices::IMPORT_WORK;
 use crate::engine::{Address, Audience, Edge, Mutant};
-use crate::proto::trace::{is_traced, may_be_traced};
+use crate::meter::PATTERN_BYTE_WORK;
+use crate::proto::server_headers::for_other_account;
+use crate::proto::trace::{is_only_traced, is_traced};
 
 /// Start of the reply subject of a message from a JetStream consumer.
 const ACK_PREFIX: &[u8] = b"$JS.ACK.";
@@ -48,10 +50,18 @@ impl Imports {
         source: Source,
         message: &Envelope<'_>,
     ) -> Result<(), Blocked> {
-        if may_be_traced(message.headers_len)
-            && is_traced(message.split_body().0, message.headers_len)
-        {
-            return self.answer_traced(deliveries, parts, edge, source, message);
+        if message.headers_len > 0 {
+            let headers = message.split_body().0;
+            parts.cx.quota.charge(headers.len() * PATTERN_BYTE_WORK);
+            // The trace of a reply ends here.
+            if is_traced(headers, headers.len()) && is_only_traced(headers) {
+                return Ok(());
+            } else if let Some(headers) = for_other_account(headers) {
+                parts.cx.quota.charge(message.body_len);
+                let mut buffer = Vec::new();
+                let message = message.with_headers(&headers, &mut buffer);
+                return self.answer(deliveries, parts, edge, source, &message);
+            }
         }
         let mut hops = mem::take(&mut self.hops);
         self.find_hops(parts, message, &mut hops);

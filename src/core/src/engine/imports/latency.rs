@@ -12,11 +12,12 @@ use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::publish_report;
-use super::request_info::{RequestInfo, lines};
+use super::request_info::RequestInfo;
 use crate::accounts::{AccountId, ResponseType, Sampling, ServiceImport};
 use crate::engine::Edge;
 use crate::engine::parts::Parts;
 use crate::engine::schedule::prices::IMPORT_WORK;
+use crate::proto::headers::text_fields;
 use crate::rng::Rng;
 use crate::time::Time;
 
@@ -85,12 +86,11 @@ impl Responder {
 /// # Cost
 /// Linear in the size of the headers, which the request is charged for.
 fn sampled_headers(headers: &[u8]) -> Option<BTreeMap<&'static str, [&str; 1]>> {
-    let known = lines(headers).filter_map(|line| {
-        let (name, value) = str::from_utf8(line).ok()?.split_once(':')?;
+    let known = text_fields(headers).filter_map(|(name, value)| {
         let name = TRACE_HEADERS
             .into_iter()
             .find(|it| it.eq_ignore_ascii_case(name))?;
-        Some((name, [value.trim()]))
+        Some((name, [value]))
     });
     let found: BTreeMap<_, _> = known.collect();
     let value = |name| found.get(name).map(|[value]| *value);

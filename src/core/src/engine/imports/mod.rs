@@ -38,7 +38,6 @@ use measurements::Measurements;
 pub(crate) use measurements::{measured_shard, measurement_subject};
 pub(crate) use plan::ImportPlan;
 use replies::{Replies, ReplyId};
-pub(crate) use request_info::bind_to_account;
 
 /// Largest capacity in bytes of a buffer that is kept for the next message.
 const BUFFER_BYTES_KEPT: usize = 256 * 1024;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::latency::{Status, Tracking};
 use super::measurements::{asks_for_measurement, push_mark};
 use super::replies::Request;
-use super::request_info::{RequestInfo, permitted_letters, write_headers};
+use super::request_info::{RequestInfo, permitted_letters};
 use super::{BUFFER_BYTES_KEPT, Imports, Single, has_receivers, reply_shard};
 use crate::accounts::{Account, AccountId, Accounts, SERVICE_CHAIN_MAX, ServiceImport};
 use crate::engine::Edge;
@@ -26,6 +26,7 @@ use crate::meter::PATTERN_BYTE_WORK;
 use crate::proto::Publish;
 use crate::proto::encode::push_decimal;
 use crate::proto::route::split_stream_reply;
+use crate::proto::server_headers::{without_foreign_schedule, write_request};
 use crate::shard_set::ShardSet;
 use crate::subject::{
     is_jetstream_api, is_jetstream_command, is_reserved_subject, is_service_reply,
@@ -234,8 +235,13 @@ impl Imports {
             plan.steps.extend(step);
         }
         let may_be_refused = is_reserved_subject(plan.subject(), false);
-        (is_mapped || may_be_refused || !plan.steps.is_empty() || publish.is_traced())
-            .then(|| std::mem::take(plan))
+        let is_restricted = || parts.connections[key].restricts_headers(plan.subject(), publish);
+        (is_mapped
+            || may_be_refused
+            || !plan.steps.is_empty()
+            || publish.is_traced()
+            || is_restricted())
+        .then(|| std::mem::take(plan))
     }
 
     /// Applies the mappings of a connection's account to the subject from `start` to the end of
@@ -409,6 +415,7 @@ impl Imports {
     }
 
     /// Delivers a request in the account of its exporter. Returns whether it has receivers there.
+    #[inline(never)]
     fn send_request(
         &mut self,
         deliveries: &mut Deliveries,
@@ -454,9 +461,8 @@ impl Imports {
         let is_real = !trace.is_some_and(TraceId::is_only);
         let (tracking, is_in_fast_batch) =
             self.describe_requester(parts, edge, (key, publish), (hop, text), is_real);
-        if plan.trace.is_some() {
-            let origin = trace.and_then(|id| deliveries.traces().account(id));
-            self.redirect_reports(parts, &hop.import, origin);
+        if let Some(origin) = trace.and_then(|id| deliveries.traces().account(id)) {
+            self.redirect_reports(parts, &hop.import, origin, headers);
         }
         let may_be_answered = is_received || goes_on;
         let origin = (key, hop, is_in_fast_batch);
@@ -497,13 +503,21 @@ impl Imports {
         let letters = subject
             .starts_with(CONSUMER_REQUESTS)
             .then(|| permitted_letters(parts, key, payload));
+        let marked = (parts.connections).restricted_headers(&mut parts.cx, key, subject, publish);
+        let headers = marked.as_deref().unwrap_or(headers);
+        let is_imported = |_, it: &[u8]| hop.import.reaches(it);
+        let within = (!headers.is_empty()).then(|| without_foreign_schedule(headers, is_imported));
+        let headers = within
+            .as_ref()
+            .and_then(Option::as_deref)
+            .unwrap_or(headers);
         let mut info = RequestInfo::new(parts, edge, key, chain, hop.shares);
         info.may_publish = letters.as_ref().and_then(Option::as_deref);
         let is_in_fast_batch = info.note_reply(publish.reply.unwrap_or_default());
         let tracking = Tracking::sample(&hop.import, &info, headers, &mut self.rng, parts.cx.now)
             .filter(|_| may_be_measured);
         self.headers.clear();
-        write_headers(&mut self.headers, headers, &info);
+        write_request(&mut self.headers, headers, &info);
         if tracking.is_some() {
             parts.connections.measure_rtt(&mut parts.cx, key);
         }

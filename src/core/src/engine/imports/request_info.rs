@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Serialize, Serializer};
-use serde_json::{Map, Value};
 
 use crate::auth::ShownOrigin;
 use crate::engine::Edge;
@@ -15,10 +14,8 @@ use crate::gateway::RemoteCluster;
 use crate::interest::ConnKey;
 use crate::link::dead_letter;
 
-const NAME: &[u8] = b"Nats-Request-Info";
 /// End of the reply subject of a message in a fast batch.
 const FAST_BATCH_END: &[u8] = b".$FI";
-const FIRST_LINE: &[u8] = b"NATS/1.0";
 
 /// Value of the header, with the fields of nats-server.
 #[derive(Debug, Serialize)]
@@ -152,149 +149,4 @@ pub(super) fn permitted_letters(parts: &mut Parts, key: ConnKey, body: &[u8]) ->
             && connection.may_always_publish(subject.as_bytes())
             && !is_diverted(subject)
     })
-}
-
-/// Iterates over the lines of a header block that are not empty, without their ends.
-pub(super) fn lines(headers: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let lines = headers.split(|&byte| byte == b'\n');
-    let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    lines.filter(|line| !line.is_empty())
-}
-
-/// Returns whether a line has the name of the header anywhere, and in any case.
-///
-/// # Cost
-/// Linear in the length of the line.
-fn mentions_name(line: &[u8]) -> bool {
-    line.windows(NAME.len())
-        .any(|it| it.eq_ignore_ascii_case(NAME))
-}
-
-/// Returns whether a reader could take a line for the header itself. Some readers also end a line
-/// at a CR, or ignore blanks around a name.
-///
-/// # Cost
-/// Linear in the length of the line.
-fn is_forged(line: &[u8]) -> bool {
-    line.split(|&byte| byte == b'\r').any(|part| {
-        let name = part.split(|&byte| byte == b':').next().unwrap_or_default();
-        name.trim_ascii().eq_ignore_ascii_case(NAME)
-    })
-}
-
-/// Appends a header block with the client's `headers` and with `info`. The block is well-formed
-/// even if that of the client is not.
-///
-/// `info` usually comes last. But nats-server 2.9 reads the header where it first finds the name,
-/// so `info` precedes every line that mentions the name.
-///
-/// # Cost
-/// Linear in the length of `headers`, which the caller charges.
-pub(super) fn write_headers(out: &mut Vec<u8>, headers: &[u8], info: &impl Serialize) {
-    let push_line = |out: &mut Vec<u8>, line: &[u8]| {
-        out.extend_from_slice(line);
-        out.extend_from_slice(b"\r\n");
-    };
-    let mut lines = lines(headers).filter(|line| !is_forged(line)).peekable();
-    let first = lines.next_if(|line| line.starts_with(FIRST_LINE));
-    push_line(
-        out,
-        first
-            .filter(|line| !mentions_name(line))
-            .unwrap_or(FIRST_LINE),
-    );
-    while let Some(line) = lines.next_if(|line| !mentions_name(line)) {
-        push_line(out, line);
-    }
-    out.extend_from_slice(NAME);
-    out.extend_from_slice(b": ");
-    // Texts and numbers can always be written, and JSON has no line breaks in them.
-    let _ = serde_json::to_writer(&mut *out, info);
-    out.extend_from_slice(b"\r\n");
-    // A line that begins with a blank would continue the value.
-    for line in lines.skip_while(|line| line[0].is_ascii_whitespace()) {
-        push_line(out, line);
-    }
-    out.extend_from_slice(b"\r\n");
-}
-
-/// Returns `headers` with `account` in the header of the requester, or `None` if they lack that
-/// header. A leaf connection speaks only for its own account.
-///
-/// # Cost
-/// Linear in the length of `headers`, which the caller charges.
-pub(crate) fn bind_to_account(headers: &[u8], account: &str) -> Option<Vec<u8>> {
-    let line = lines(headers).find(|line| line.len() >= NAME.len() && is_forged(line))?;
-    let value = line
-        .splitn(2, |&byte| byte == b':')
-        .nth(1)
-        .unwrap_or_default();
-    let mut info: Map<String, Value> = serde_json::from_slice(value).unwrap_or_default();
-    // JetStream acts for `svc` if that is there, and Go ignores the case of these names.
-    info.retain(|name, _| {
-        name.is_ascii() && !matches!(&*name.to_ascii_lowercase(), "acc" | "svc" | "may_publish")
-    });
-    info.insert("acc".to_owned(), account.into());
-    let mut bound = Vec::new();
-    write_headers(&mut bound, headers, &info);
-    Some(bound)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn line_that_mentions_the_header_stays_behind_it() {
-        for (lines, behind) in [
-            (
-                "X-Nats-Request-Info: 1\r\nB: 2\r\n",
-                "X-Nats-Request-Info: 1\r\nB: 2\r\n",
-            ),
-            (
-                "B: see nats-request-info\r\n",
-                "B: see nats-request-info\r\n",
-            ),
-            (" x Nats-Request-Info: 1\r\nB: 2\r\n", "B: 2\r\n"),
-        ] {
-            let mut block = Vec::new();
-            write_headers(
-                &mut block,
-                format!("NATS/1.0\r\nA: 1\r\n{lines}\r\n").as_bytes(),
-                &7,
-            );
-            let expected = format!("NATS/1.0\r\nA: 1\r\nNats-Request-Info: 7\r\n{behind}\r\n");
-            assert_eq!(String::from_utf8_lossy(&block), expected);
-        }
-    }
-
-    #[test]
-    fn client_cannot_forge_or_hide_the_header() {
-        for (sent, kept) in [
-            ("", "NATS/1.0\r\n"),
-            (
-                "NATS/1.0 100\r\nA: 1\r\nA: 2\r\n\r\n",
-                "NATS/1.0 100\r\nA: 1\r\nA: 2\r\n",
-            ),
-            (
-                "NATS/1.0\r\nNats-Request-Info: 1\r\nA: 1\r\nnats-request-info:2\r\n\r\n",
-                "NATS/1.0\r\nA: 1\r\n",
-            ),
-            (
-                "NATS/1.0\r\nA: \rNats-Request-Info: 1\r\n\r\n",
-                "NATS/1.0\r\n",
-            ),
-            ("NATS/1.0 Nats-Request-Info: 1\r\n\r\n", "NATS/1.0\r\n"),
-            (
-                "NATS/1.0\r\n\r\nA: 1\n\nB: 2",
-                "NATS/1.0\r\nA: 1\r\nB: 2\r\n",
-            ),
-            ("A: 1", "NATS/1.0\r\nA: 1\r\n"),
-        ] {
-            let mut block = Vec::new();
-            write_headers(&mut block, sent.as_bytes(), &"a\r\nb");
-            let expected = format!("{kept}Nats-Request-Info: \"a\\r\\nb\"\r\n\r\n");
-            assert_eq!(String::from_utf8_lossy(&block), expected);
-        }
-    }
 }

@@ -6,26 +6,23 @@ use super::Imports;
 
 use super::replies::Request;
 use crate::accounts::{AccountId, ServiceImport};
-use crate::engine::Edge;
-use crate::engine::deliver::{Blocked, Deliveries};
 use crate::engine::parts::Parts;
-use crate::engine::peers::Envelope;
-use crate::engine::refs::Source;
-use crate::proto::trace::{self, DISABLED};
+use crate::proto::server_headers::with_trace;
+use crate::proto::trace::{self, Trace};
 
 impl Imports {
-    /// Changes the destination in the headers of a traced request. Other servers then report in the
-    /// exporter's account, and their reports return to `origin` like responses. Without an
-    /// `origin`, the trace ends.
+    /// Adds the trace in the `headers` of a request to its new ones, with another destination.
+    /// Other servers then report in the exporter's account, and their reports return to `origin`
+    /// like responses.
     #[cold]
     pub(super) fn redirect_reports(
         &mut self,
         parts: &mut Parts,
         import: &ServiceImport,
-        origin: Option<AccountId>,
+        origin: AccountId,
+        headers: &[u8],
     ) {
-        let Some((origin, destination)) = origin.zip(trace::destination(&self.headers)) else {
-            self.headers = trace::rewrite(&self.headers, DISABLED, None);
+        let Some(destination) = trace::destination(headers) else {
             return;
         };
         let import = Arc::new(import.clone().answered_by_all());
@@ -40,27 +37,12 @@ impl Imports {
         };
         let mut subject = Vec::new();
         self.add_request(parts, origin, request, &mut subject);
-        let hop = trace::hop(&self.headers).map(String::from_utf8_lossy);
-        self.headers = trace::rewrite(&self.headers, &subject, hop.as_deref());
-    }
-
-    /// Works like `answer` for a reply that asks for a trace. That ends at the border.
-    #[cold]
-    pub(super) fn answer_traced(
-        &mut self,
-        deliveries: &mut Deliveries,
-        parts: &mut Parts,
-        edge: &mut impl Edge,
-        source: Source,
-        message: &Envelope<'_>,
-    ) -> Result<(), Blocked> {
-        let headers = message.split_body().0;
-        if trace::is_only_traced(headers) {
-            return Ok(());
-        }
-        parts.cx.quota.charge(message.body_len);
-        let mut buffer = Vec::new();
-        let untraced = message.with_headers(&trace::rewrite(headers, DISABLED, None), &mut buffer);
-        self.answer(deliveries, parts, edge, source, &untraced)
+        let trace = Trace {
+            destination: &subject,
+            // Only a server can name a place.
+            hop: trace::hop(headers).filter(|_| parts.cx.is_cluster_shard),
+            is_only: trace::is_only_traced(headers),
+        };
+        self.headers = with_trace(&self.headers, trace);
     }
 }

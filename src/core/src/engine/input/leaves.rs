@@ -7,11 +7,11 @@ use super::Handled;
 use super::translated::{begin_trace, conclude, run_steps};
 use crate::client::CloseReason;
 use crate::engine::Edge;
-use crate::engine::connections::Farewell;
+use crate::engine::connections::{Connection, Farewell};
 use crate::engine::deliver::{
     Blocked, Deliveries, Outcome, Passage, Relay, Relayed, may_get_reports,
 };
-use crate::engine::imports::{self, ImportPlan, Imports, bind_to_account};
+use crate::engine::imports::{self, ImportPlan, Imports};
 use crate::engine::leaves::{fits_with_room, words_bytes_max};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
@@ -22,9 +22,15 @@ use crate::engine::servers::{remember_wrapping, takes_wrapping};
 use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
 use crate::leaf::{Border, is_exempt_in_go, may_be_reply, stays_local};
+use crate::link::denials::Power;
+use crate::permissions::Permissions;
+use crate::permissions::copies::{RESERVED_PREFIX, is_copy};
+use crate::proto::Publish;
 use crate::proto::leaf::parse_leaf_message;
-use crate::proto::route::{Recipients, RouteLimits, RoutedMessage};
-use crate::proto::trace;
+use crate::proto::mqtt::held_subject;
+use crate::proto::route::{Recipients, RouteLimits, RoutedMessage, split_stream_reply};
+use crate::proto::server_headers::{bind_to_account, with_trace, without_trace};
+use crate::proto::trace::{self, Trace};
 use crate::subject::{
     is_jetstream_api, is_reserved_subject, is_service_reply, unwrap_gateway_reply,
 };
@@ -101,6 +107,8 @@ impl<'a> Arrival<'a> {
             let op = &input[at..at + len];
             let is_ordinary = !is_translated
                 && routed.headers_len.is_none()
+                && !(parts.connections[self.key].client.has_denials
+                    && may_concern_streams(&routed))
                 && self.fits(&routed, len)
                 && !imports::is_special(routed.subject)
                 && routed
@@ -146,24 +154,24 @@ impl<'a> Arrival<'a> {
             parts.cx.quota.charge(len);
             return Handled::Done(len);
         }
-        let mut bound = self.bind_requester(parts, &routed);
-        let mut is_traced = routed.as_publish().is_traced();
-        if is_traced && resumed.as_ref().is_none_or(|it| it.trace.is_none()) {
-            match self.check_trace(parts, &routed, resumed.is_none(), &mut bound) {
-                Some(goes_on) => is_traced = goes_on,
-                None => return Handled::Done(len),
+        let headers = &routed.body[..routed.headers_len.unwrap_or(0)];
+        let mut accepted = None;
+        if routed.as_publish().is_traced() {
+            accepted = Trace::of_server(headers).filter(|trace| match &resumed {
+                Some(plan) => plan.trace.is_some(),
+                // A message that is passed on for a queue group has been traced on its way.
+                None => routed.via.is_none() && self.may_trace(parts, trace.destination),
+            });
+            if accepted.is_none() && trace::is_only_traced(headers) {
+                return Handled::Done(len);
             }
         }
-        let (mut routed, op) = match &bound {
-            Some((headers_len, body)) => (
-                RoutedMessage {
-                    headers_len: Some(*headers_len),
-                    body,
-                    tail: None,
-                    ..routed
-                },
-                &[][..],
-            ),
+        let (is_traced, mut body) = (accepted.is_some(), Vec::new());
+        let (mut routed, op) = match self.own_headers(parts, headers, accepted) {
+            Some(headers) => {
+                parts.cx.quota.charge(routed.body.len());
+                (routed.with_headers(&headers, &mut body), &[][..])
+            }
             None => (routed, op),
         };
         // No client may publish to the wrapped subject.
@@ -177,12 +185,13 @@ impl<'a> Arrival<'a> {
             // Mappings and imports have got another copy.
             return match is_reserved_subject(routed.subject, self.is_system) {
                 true => Handled::Done(len),
-                false => self.handle_admitted(parts, edge, &routed, (op, len)),
+                false => self.with_restrictions(parts, &routed, op, |this, parts, routed, op| {
+                    this.handle_admitted(parts, edge, routed, (op, len))
+                }),
             };
         }
         let publish = routed.as_publish();
-        let is_translated = parts.connections[key].is_translated();
-        let may_need_plan = is_translated || imports::is_special(routed.subject) || is_traced;
+        let may_need_plan = is_traced || may_need_plan(&parts.connections[key], &publish);
         let begin = || may_need_plan.then(|| self.imports.begin(parts, key, &publish))?;
         let Some(mut plan) = resumed.or_else(begin) else {
             return self.handle_admitted(parts, edge, &routed, (op, len));
@@ -218,39 +227,12 @@ impl<'a> Arrival<'a> {
         Ok(())
     }
 
-    /// Returns whether the trace of a message goes on, or `None` if the message ends with it.
-    /// `bound` has the length of the headers and the body, if they differ from those in `routed`.
+    /// Returns whether this server reports to `destination`. If not, the message goes on without
+    /// its trace, because the publisher could not know.
     #[cold]
-    fn check_trace(
-        &mut self,
-        parts: &mut Parts,
-        routed: &RoutedMessage<'_>,
-        is_new: bool,
-        bound: &mut Option<(usize, Vec<u8>)>,
-    ) -> Option<bool> {
-        let (headers, payload) = match bound {
-            Some((len, body)) => body.split_at(*len),
-            None => routed.body.split_at(routed.headers_len.unwrap_or(0)),
-        };
-        // A message that is passed on for a queue group has been traced on its way.
-        if is_new && routed.via.is_none() && self.may_trace(parts, headers) {
-            return Some(true);
-        } else if trace::is_only_traced(headers) {
-            return None;
-        }
-        let headers = trace::rewrite(headers, trace::DISABLED, None);
-        *bound = Some((headers.len(), [&headers, payload].concat()));
-        Some(false)
-    }
-
-    /// Returns whether this server reports for a message with these `headers`. If not, the message
-    /// goes on without its trace, because the publisher could not know.
-    #[cold]
-    fn may_trace(&self, parts: &Parts, headers: &[u8]) -> bool {
-        let destination = trace::destination(headers).unwrap_or_default();
+    fn may_trace(&self, parts: &Parts, destination: &[u8]) -> bool {
         let account = parts.connections[self.key].account();
-        trace::hop(headers).is_some()
-            && parts.peers.has_own_room()
+        parts.peers.has_own_room()
             && may_get_reports(parts, self.key, destination)
             && !stays_local(destination, Border::of(&parts.cx.config.accounts, account))
     }
@@ -268,11 +250,10 @@ impl<'a> Arrival<'a> {
         let Parts {
             cx, connections, ..
         } = parts;
-        let connection = &mut connections[self.key];
         let subject = routed.subject;
         if stays_local(
             subject,
-            Border::of(&cx.config.accounts, connection.account()),
+            Border::of(&cx.config.accounts, connections[self.key].account()),
         ) {
             return false;
         }
@@ -287,9 +268,20 @@ impl<'a> Arrival<'a> {
             connections.count_drop(cx, self.key, DropReason::Forbidden, 1, subject);
             return false;
         }
-        let is_allowed = is_service_reply(subject) || connection.may_publish(subject, cx.now);
+        if (connections[self.key].permissions())
+            .is_some_and(|it| hides_denied_subject(it, routed, reply))
+        {
+            cx.stats.denied_publishes += 1;
+            return false;
+        }
+        let connection = &mut connections[self.key];
+        let is_allowed = match connection.permissions() {
+            Some(it) if subject.starts_with(RESERVED_PREFIX) => it.leaf_may_publish(subject),
+            _ => is_service_reply(subject) || connection.may_publish(subject, cx.now),
+        };
         if !is_allowed
             && (is_exempt_in_go(subject)
+                || is_copy(subject)
                 || connection
                     .permissions()
                     .is_some_and(|it| may_be_reply(it, subject)))
@@ -308,22 +300,28 @@ impl<'a> Arrival<'a> {
         is_allowed
     }
 
-    /// Returns the length of the new headers and the new body, if a message names its requester.
-    /// Only the system account may speak for other accounts.
-    fn bind_requester(
+    /// Returns `headers` with only the accepted `trace`, and with the account of the connection as
+    /// any requester. Only the system account may speak for other accounts. Returns `None` if
+    /// nothing changes.
+    fn own_headers(
         &self,
         parts: &mut Parts,
-        routed: &RoutedMessage<'_>,
-    ) -> Option<(usize, Vec<u8>)> {
-        let (headers, payload) = routed
-            .body
-            .split_at(routed.headers_len.filter(|_| !self.is_system)?);
+        headers: &[u8],
+        trace: Option<Trace<'_>>,
+    ) -> Option<Vec<u8>> {
+        if headers.is_empty() {
+            return None;
+        }
         parts.cx.quota.charge(headers.len() * OPERATION_BYTE_WORK);
-        let mut body = bind_to_account(headers, parts.connections[self.key].home()?.name())?;
-        let headers_len = body.len();
-        body.extend_from_slice(payload);
-        parts.cx.quota.charge(body.len());
-        Some((headers_len, body))
+        let changed = match trace {
+            Some(trace) => Some(with_trace(headers, trace)),
+            None => without_trace(headers),
+        };
+        let account = parts.connections[self.key].home();
+        let bound = account
+            .filter(|_| !self.is_system)
+            .and_then(|it| bind_to_account(changed.as_deref().unwrap_or(headers), it.name()));
+        bound.or(changed)
     }
 
     /// Runs the steps of a plan, and then delivers the message in its own account. Returns `false`
@@ -347,14 +345,33 @@ impl<'a> Arrival<'a> {
         let names_no_group =
             matches!(routed.recipients, Recipients::Interest { queues, .. } if queues.is_empty());
         let is_for_all_groups = names_no_group && subject != routed.subject;
-        self.deliver(
-            parts,
-            edge,
-            &RoutedMessage { subject, ..*routed },
-            op,
-            (is_for_all_groups, plan.trace),
-        )?;
+        let routed = &RoutedMessage { subject, ..*routed };
+        self.with_restrictions(parts, routed, op, |this, parts, routed, op| {
+            this.deliver(parts, edge, routed, op, (is_for_all_groups, plan.trace))
+        })?;
         Ok(true)
+    }
+
+    /// Calls `deliver` with a message and its operation. The permissions of the connection can
+    /// first change its headers.
+    #[inline]
+    fn with_restrictions<T>(
+        &mut self,
+        parts: &mut Parts,
+        routed: &RoutedMessage<'_>,
+        op: &[u8],
+        deliver: impl FnOnce(&mut Self, &mut Parts, &RoutedMessage<'_>, &[u8]) -> T,
+    ) -> T {
+        let (key, publish) = (self.key, routed.as_publish());
+        match (parts.connections).restricted_headers(&mut parts.cx, key, routed.subject, &publish) {
+            Some(headers) => deliver(
+                self,
+                parts,
+                &routed.with_headers(&headers, &mut Vec::new()),
+                &[],
+            ),
+            None => deliver(self, parts, routed, op),
+        }
     }
 
     /// Handles a message that needs no plan. Its operation had `len` bytes.
@@ -417,4 +434,32 @@ impl<'a> Arrival<'a> {
             .relay
             .deliver(self.deliveries, parts, edge, found, relayed))
     }
+}
+
+/// Returns whether a message of `leaf` can need an [`ImportPlan`], apart from a trace.
+#[inline]
+fn may_need_plan(leaf: &Connection, publish: &Publish<'_>) -> bool {
+    leaf.is_translated()
+        || imports::is_special(publish.subject)
+        || leaf.restricts_headers(publish.subject, publish)
+}
+
+/// Returns whether a message without headers can be a delivery, or a request to JetStream.
+#[inline(never)]
+fn may_concern_streams(routed: &RoutedMessage<'_>) -> bool {
+    routed.reply.is_some() || Power::of(routed.subject, routed.body).is_some()
+}
+
+/// Returns whether the own subject of a message is denied, although it travels on another one. The
+/// other server may not know that. `reply` has no wrapping.
+fn hides_denied_subject(
+    lists: &Permissions,
+    routed: &RoutedMessage<'_>,
+    reply: Option<&[u8]>,
+) -> bool {
+    let headers = &routed.body[..routed.headers_len.unwrap_or(0)];
+    let stored = reply.and_then(split_stream_reply).map(|it| it.1);
+    let is_denied = |subject| lists.denies_publishing(subject);
+    stored.is_some_and(is_denied)
+        || held_subject(stored.unwrap_or(routed.subject), headers).is_some_and(is_denied)
 }

@@ -2,7 +2,7 @@
 //! reserved reply subjects.
 
 use super::Handled;
-use super::publish::{Operation, deliver_special};
+use super::publish::{Operation, deliver_special, parse_any};
 use super::translated::handle_translated;
 use crate::bytes::bytes_equal;
 use crate::engine::Edge;
@@ -13,7 +13,10 @@ use crate::engine::parts::Parts;
 use crate::engine::peers::Envelope;
 use crate::engine::refs::{ConnRef, Origin, Source};
 use crate::interest::ConnKey;
-use crate::proto::{self, Op, Parsed, Publish};
+use crate::link::protocol::Message;
+use crate::meter::PATTERN_BYTE_WORK;
+use crate::proto::server_headers::without_trace;
+use crate::proto::{self, Publish};
 
 /// Handles the publish at the start of `input` and its [series](Feed). Returns `None` if no
 /// complete and valid one is there.
@@ -27,7 +30,16 @@ pub(super) fn publish(
     input: &[u8],
 ) -> Option<Handled> {
     let limits = &INTERNAL_LIMITS;
-    let (publish, len) = proto::parse_publish(input, limits).or_else(|| parse_any(input))?;
+    let (publish, len) = match proto::parse_publish(input, limits) {
+        Some(parsed) => parsed,
+        None => match parse_any(input)? {
+            parsed if parsed.0.is_traced() => {
+                let owners = (imports, deliveries);
+                return Some(publish_untraced(owners, parts, edge, key, parsed));
+            }
+            parsed => parsed,
+        },
+    };
     let op = Operation {
         publish,
         len,
@@ -49,12 +61,29 @@ pub(super) fn publish(
     Some(handled.unwrap_or_else(Handled::Blocked))
 }
 
-/// Parses a publish that the fast parser does not accept, such as a very large one.
+/// Handles a publish of `len` bytes without the trace that it asks for. Its headers are stored
+/// ones, such as those in a backup, and nobody has checked their destination.
 #[cold]
-fn parse_any(input: &[u8]) -> Option<(Publish<'_>, usize)> {
-    match proto::parse(input, &INTERNAL_LIMITS) {
-        Ok(Parsed::Op(Op::Publish(it), len)) if !it.has_line_break() => Some((it, len)),
-        _ => None,
+fn publish_untraced(
+    (imports, deliveries): (&mut Imports, &mut Deliveries),
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    key: ConnKey,
+    (traced, len): (Publish<'_>, usize),
+) -> Handled {
+    let (headers, mut op) = (traced.header_bytes(), Vec::new());
+    let work = len + headers.len() * PATTERN_BYTE_WORK;
+    parts.cx.quota.charge(work);
+    let message = Message {
+        subject: traced.subject,
+        reply: traced.reply.unwrap_or_default(),
+        headers: &without_trace(headers).unwrap_or_default(),
+        payload: &traced.body[headers.len()..],
+    };
+    message.publish(&mut op);
+    match publish(imports, deliveries, parts, edge, key, &op) {
+        Some(waiting @ (Handled::Done(0) | Handled::Blocked(_))) => waiting,
+        _ => Handled::Done(len),
     }
 }
 

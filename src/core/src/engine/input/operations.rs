@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::client::{CloseReason, Screening};
+use crate::client::CloseReason;
 use crate::engine::connections::{Connection, subscription_filter};
 use crate::engine::context::Context;
 use crate::engine::parts::Parts;
@@ -156,9 +156,6 @@ pub(super) fn subscribe(
         cx.stats.refused_subscriptions += 1;
         connections.send_error(cx, key, error.wire_text());
         return Ok(());
-    }
-    if filter.is_some() {
-        connection.client.screening = Screening::OverlapsDenial;
     }
     match interest.subscribe_filtered(
         account,

@@ -1,9 +1,8 @@
 //! Admits the PUB of a client, and hands it to the delivery pipeline.
 
 use super::Handled;
-use crate::auth::traced_body;
 use crate::bytes::bytes_equal;
-use crate::engine::connections::Connection;
+use crate::engine::connections::{Connection, INTERNAL_LIMITS};
 use crate::engine::context::Context;
 use crate::engine::deliver::{Deliveries, Feed, Outcome, Reach};
 use crate::engine::parts::Parts;
@@ -14,7 +13,7 @@ use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Receivers};
 use crate::proto::route::split_stream_reply;
 use crate::proto::{
-    self, Headers, ParseLimits, Parsed, ProtocolError, Publish, Run, RunLens, RunShape,
+    self, Headers, Op, ParseLimits, Parsed, ProtocolError, Publish, Run, RunLens, RunShape,
     count_repeats, parse_repeat,
 };
 use crate::quote::Printable;
@@ -92,6 +91,14 @@ pub(super) fn handle_publish(
     match outcome {
         Outcome::Plain => Handled::Plain(input.len() - feed.input.len()),
         Outcome::Settled => Handled::Done(input.len() - feed.input.len()),
+    }
+}
+
+/// Parses a publish of the server itself that the fast parser may not accept, such as a large one.
+pub(super) fn parse_any(input: &[u8]) -> Option<(Publish<'_>, usize)> {
+    match proto::parse(input, &INTERNAL_LIMITS) {
+        Ok(Parsed::Op(Op::Publish(it), len)) if !it.has_line_break() => Some((it, len)),
+        _ => None,
     }
 }
 
@@ -233,26 +240,35 @@ impl<'a> Publishes<'a> {
     }
 
     /// Counts the operations at the start of `input` whose line is that of the current one, up to a
-    /// traced message.
+    /// message whose headers need checks.
     #[inline]
     fn count_equal(&self, message: &Envelope<'a>, input: &[u8], count_max: usize) -> usize {
         let (op_len, headers_len) = (self.op.len(), message.headers_len);
         let line_len = op_len - message.body_len - 2;
         let count = count_repeats(self.op, line_len, input, count_max);
         match proto::trace::may_be_traced(headers_len) {
-            true => count_delivered(&input[..count * op_len], [op_len, line_len, headers_len]),
+            true => count_delivered(
+                &input[..count * op_len],
+                [op_len, line_len, headers_len],
+                self.limits,
+            ),
             false => count,
         }
     }
 }
 
-/// Counts the operations in `ops` before the first traced message. All have the given lengths.
+/// Counts the operations in `ops` before the first one whose headers need checks. All have the
+/// given lengths.
 ///
 /// # Cost
 /// Linear in the size of the headers, which are charged as received bytes.
 #[inline(never)]
-fn count_delivered(ops: &[u8], [op_len, line_len, headers_len]: [usize; 3]) -> usize {
-    let is_delivered = |op: &&[u8]| !proto::trace::is_traced(&op[line_len..], headers_len);
+fn count_delivered(
+    ops: &[u8],
+    [op_len, line_len, headers_len]: [usize; 3],
+    limits: &ParseLimits,
+) -> usize {
+    let is_delivered = |op: &&[u8]| !proto::needs_checks(&op[line_len..], headers_len, limits);
     ops.chunks_exact(op_len).take_while(is_delivered).count()
 }
 
@@ -531,7 +547,9 @@ fn trace(cx: &mut Context, publisher: &Connection, publish: &Publish<'_>) {
     let (subject, size) = (Printable(publish.subject), Printable(publish.size_text));
     let text = format_args!("->> [{verb} {subject}{reply}{header_size} {size}]");
     cx.log.add(Level::Trace, &publisher.peer, text);
-    let body = traced_body(publish.subject, publish.body);
+    let headers_len = publish.headers.map(|it| it.len);
+    let part = (cx.config).traced_part(publish.subject, publish.body, headers_len);
+    let body = part.unwrap_or_default();
     let body = match cx.config.traced_bytes_max {
         max @ 1.. if body.len() > max => format!("{}...", Printable(&body[..max])),
         // The log cuts its lines, so the rest of a large message would be formatted in vain.
@@ -539,9 +557,8 @@ fn trace(cx: &mut Context, publisher: &Connection, publish: &Publish<'_>) {
     };
     let quoted = publish.subject.len() + reply.len() + body.len();
     cx.quota.charge(2 * TRACE_WORK + quoted * QUOTED_BYTE_WORK);
-    cx.log.add(
-        Level::Trace,
-        &publisher.peer,
-        format_args!("->> MSG_PAYLOAD: [{body}]"),
-    );
+    if part.is_some() {
+        let text = format_args!("->> MSG_PAYLOAD: [{body}]");
+        cx.log.add(Level::Trace, &publisher.peer, text);
+    }
 }

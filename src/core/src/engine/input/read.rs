@@ -372,13 +372,16 @@ impl Engine {
             control_line_bytes_max: cx.config.limits.control_line_bytes_max,
             payload_bytes_max: connection.payload_bytes_max(&cx.config.limits),
             headers: connection.client.headers,
+            schedules: !connection.has_permissions(),
         };
         (
             limits,
             connection.has_login()
                 & !cx.is_cluster_shard
                 & !connection.is_translated()
-                & !connection.is_device(),
+                & !connection.is_device()
+                // At another server, any prefix can lead to JetStream.
+                & !(connection.client.has_denials && cx.config.has_other_servers()),
         )
     }
 
@@ -428,7 +431,8 @@ impl Engine {
                 let owners = (imports, &mut *deliveries);
                 let may_be_translated = parts.connections[key].is_translated()
                     || imports::is_special(publish.subject)
-                    || publish.is_traced();
+                    || publish.is_traced()
+                    || parts.connections[key].restricts_headers(publish.subject, &publish);
                 match may_be_translated.then(|| handle_translated(owners, parts, edge, key, op)) {
                     Some(Some(handled)) => handled,
                     _ => handle_publish(deliveries, parts, edge, key, op),

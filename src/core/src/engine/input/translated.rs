@@ -2,15 +2,17 @@
 //! is traced.
 
 use super::Handled;
-use super::publish::{Operation, deliver_special, inspect, refuse};
+use super::publish::{Operation, deliver_special, inspect, parse_any, refuse};
 use crate::engine::Edge;
+use crate::engine::connections::INTERNAL_LIMITS;
 use crate::engine::deliver::{Blocked, Deliveries, TraceStep, may_get_reports};
 use crate::engine::imports::{ImportPlan, Imports, has_receivers};
 use crate::engine::output::flush_large;
 use crate::engine::parts::Parts;
 use crate::engine::peers::TraceId;
 use crate::engine::refs::Source;
-use crate::interest::ConnKey;
+use crate::interest::{ConnKey, Receivers};
+use crate::link::protocol::Message;
 use crate::proto::{Publish, trace};
 use crate::subject::{is_reserved_reply, is_reserved_subject};
 
@@ -47,7 +49,7 @@ pub(super) fn handle_translated(
             plan
         }
     };
-    let result = run_plan((imports, deliveries), parts, edge, key, op, &mut plan);
+    let result = run_plan((imports, deliveries), parts, edge, key, &op, &mut plan);
     Some(conclude(
         (imports, deliveries),
         parts,
@@ -196,7 +198,7 @@ fn run_plan(
     parts: &mut Parts,
     edge: &mut impl Edge,
     key: ConnKey,
-    op: Operation<'_>,
+    op: &Operation<'_>,
     plan: &mut ImportPlan,
 ) -> Result<bool, Blocked> {
     if !run_steps((imports, deliveries), parts, edge, (key, &op.publish), plan)? {
@@ -214,6 +216,17 @@ fn run_plan(
         parts.connections.confirm(&mut parts.cx, key);
         let len = subject.len() + op.publish.body.len();
         parts.connections.throttle(&mut parts.cx, conn, len, None);
+    } else if let Some(headers) =
+        (parts.connections).restricted_headers(&mut parts.cx, key, subject, &op.publish)
+    {
+        deliver_with_headers(
+            deliveries,
+            parts,
+            edge,
+            (key, found),
+            (&op.publish, &headers),
+            plan,
+        );
     } else {
         let publish = Publish {
             subject,
@@ -225,8 +238,50 @@ fn run_plan(
             edge,
             key,
             found,
-            (Operation { publish, ..op }, !plan.is_received(), plan.trace),
+            (
+                Operation { publish, ..*op },
+                !plan.is_received(),
+                plan.trace,
+            ),
         );
     }
     Ok(true)
+}
+
+/// Delivers the message of a plan in its own account with other `headers`, unless it would be too
+/// large.
+#[cold]
+#[inline(never)]
+fn deliver_with_headers(
+    deliveries: &mut Deliveries,
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    (key, found): (ConnKey, Receivers),
+    (publish, headers): (&Publish<'_>, &[u8]),
+    plan: &ImportPlan,
+) {
+    let mut input = Vec::new();
+    let message = Message {
+        subject: plan.subject(),
+        reply: publish.reply.unwrap_or_default(),
+        headers,
+        payload: &publish.body[publish.header_bytes().len()..],
+    };
+    message.publish(&mut input);
+    if let Some((publish, len)) = parse_any(&input) {
+        let op = Operation {
+            publish,
+            len,
+            input: &input,
+            limits: &INTERNAL_LIMITS,
+        };
+        deliver_special(
+            deliveries,
+            parts,
+            edge,
+            key,
+            found,
+            (op, !plan.is_received(), plan.trace),
+        );
+    }
 }

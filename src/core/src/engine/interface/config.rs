@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::limits::Limits;
 use crate::accounts::Accounts;
-use crate::auth::{AuthRules, Secret};
+use crate::auth::{AuthRules, Secret, traced_body};
 use crate::gateway::GatewayConfig;
 use crate::leaf::LeafConfig;
 use crate::mqtt::MqttConfig;
@@ -45,6 +45,8 @@ pub struct EngineConfig {
     pub debug: bool,
     /// Whether protocol lines are logged at [`Level::Trace`](super::log::Level::Trace).
     pub trace: bool,
+    /// Whether the trace log shows the headers of messages without their payloads.
+    pub traces_only_headers: bool,
     /// Maximum number of message bytes shown in a trace log line. 0 means no limit.
     pub traced_bytes_max: usize,
     /// Whether the shards estimate their busiest subjects.
@@ -59,6 +61,26 @@ impl EngineConfig {
         self.other_ports
             .get(kind)
             .map_or(&self.info, |port| &port.info)
+    }
+
+    /// Returns whether the server can have routes, gateways or leaf connections.
+    pub(crate) fn has_other_servers(&self) -> bool {
+        self.cluster.is_some() || self.gateway.is_some() || self.leaves.is_some()
+    }
+
+    /// Returns what the trace log shows of a message's `body`, or `None` if it gets no line. The
+    /// body begins with `headers_len` bytes of headers.
+    pub(crate) fn traced_part<'a>(
+        &self,
+        subject: &[u8],
+        body: &'a [u8],
+        headers_len: Option<usize>,
+    ) -> Option<&'a [u8]> {
+        let part = match self.traces_only_headers {
+            true => body.get(..headers_len?)?.trim_ascii_end(),
+            false => body,
+        };
+        Some(traced_body(subject, part))
     }
 
     /// Returns the rules for the logins on a port.

@@ -8,7 +8,7 @@ use std::mem;
 
 use crate::accounts::{AccountId, Accounts};
 use crate::engine::Edge;
-use crate::engine::connections::Connection;
+use crate::engine::connections::Connections;
 use crate::engine::parts::Parts;
 use crate::engine::schedule::Share;
 use crate::engine::servers::{ANNOUNCED_AHEAD_BYTES, has_little_pending, has_room_for_interest};
@@ -192,7 +192,7 @@ impl Announcer {
             for (&key, &holder) in &joined.connections {
                 lines.clear();
                 for offer in &changed {
-                    match new_weight(offer, &parts.connections[key], holder) {
+                    match new_weight(offer, &parts.connections, key, holder) {
                         Some(0) => write_interest(&mut ends, offer.subject, offer.queue, 0),
                         Some(weight) => {
                             write_interest(&mut lines, offer.subject, offer.queue, weight)
@@ -219,13 +219,12 @@ impl Announcer {
         let Some(offers) = parts.interest.offers() else {
             return;
         };
-        let connection = &mut parts.connections[key];
         let bytes_max = ANNOUNCED_AHEAD_BYTES.min(parts.cx.config.limits.pending_bytes_max / 4);
         let mut lines = Vec::new();
         let mut work = 0;
         let stop = offers.after(id, last).find(|offer| {
-            if let Some(weight) =
-                new_weight(offer, connection, holder).filter(|_| may_cross(offer, border))
+            if let Some(weight) = new_weight(offer, &parts.connections, key, holder)
+                .filter(|_| may_cross(offer, border))
             {
                 write_interest(&mut lines, offer.subject, offer.queue, weight);
             }
@@ -234,7 +233,7 @@ impl Announcer {
         });
         match stop {
             Some(offer) => self.behind.push_back((key, offer.key.into())),
-            None if connection.ping.start_measurement(parts.cx.now) => {
+            None if parts.connections[key].ping.start_measurement(parts.cx.now) => {
                 lines.extend_from_slice(encode::PING)
             }
             None => {}
@@ -270,13 +269,18 @@ fn may_cross(offer: &Offer<'_>, border: Border) -> bool {
 
 /// Returns the weight that a connection must learn, if it may send anything for that subject.
 #[inline]
-fn new_weight(offer: &Offer<'_>, connection: &Connection, holder: Holder) -> Option<u32> {
+fn new_weight(
+    offer: &Offer<'_>,
+    connections: &Connections,
+    key: ConnKey,
+    holder: Holder,
+) -> Option<u32> {
     let subject = offer.subject;
+    let has_copies = || connections.wires().get(key).is_some_and(|it| it.has_via);
     offer.new_weight(holder).filter(|_| {
-        connection
-            .permissions()
-            .is_none_or(|it| it.may_publish_some(subject) || may_be_reply(it, subject))
-            || is_loop_subject(subject)
+        connections[key].permissions().is_none_or(|it| {
+            it.may_publish_some(subject, has_copies()) || may_be_reply(it, subject)
+        }) || is_loop_subject(subject)
             || is_service_reply(subject) && subject.ends_with(b".>")
     })
 }

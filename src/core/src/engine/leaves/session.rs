@@ -114,13 +114,20 @@ impl Leaves {
             .map(|it| it.rules().subscribe.clone())
             .unwrap_or_default();
         lists.deny.extend(other.deny_pub.iter().filter_map(entry));
+        let inbound = permissions.as_ref().map(|it| &it.rules().publish.deny[..]);
+        let denials =
+            Permissions::denying(inbound.unwrap_or_default().to_vec(), lists.deny.clone());
+        let denials = denials.has_denials().then(|| Box::new(denials));
+        parts.connections[key].client.has_denials = denials.is_some();
         let side = if is_hub { Side::Hub } else { Side::Leaf };
         self.session(key).server_id = format!("{:.64}", other.server_id);
         let wire = Wire {
             body_bytes_max: self.payload_limit(parts, key),
-            is_plain: permissions
-                .as_ref()
-                .is_none_or(|it| it.responses().is_none()),
+            is_plain: denials.is_none()
+                && permissions
+                    .as_ref()
+                    .is_none_or(|it| it.responses().is_none()),
+            denials,
             has_via: other.via,
             has_traces: other.protocol >= PROTO_WITH_TRACES,
             name: other.name.as_str().into(),

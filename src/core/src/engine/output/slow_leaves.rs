@@ -95,7 +95,7 @@ fn narrow(pattern: &[u8], subject: &[u8], allowed: Option<&Permissions>) -> Vec<
     });
     let is_open = |it: &Vec<u8>| {
         allowed.is_none_or(|allowed| {
-            allowed.may_subscribe(it, None) && allowed.filter_for(it, None).is_none()
+            allowed.may_subscribe(it, None) && allowed.filter_for_server(it, None).is_none()
         })
     };
     patterns.find(is_open).unwrap_or_else(|| subject.to_vec())

@@ -23,7 +23,9 @@ const TRACED: u64 = 1 << 7;
 /// Bit in the id of a traced message that reaches no client and no stream.
 const ONLY_TRACED: u64 = 1 << 15;
 /// Bits of the serial number that tell the deliveries of one trace apart.
-const DELIVERY: u64 = 0xff << 16;
+const DELIVERY: u64 = 0x7f << 16;
+/// Bit of the serial number of a traced message whose publisher may not list other clients.
+const RESTRICTED: u64 = 1 << 23;
 
 /// Identifies a trace among all shards of a server. The id of each of its deliveries contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,9 +42,14 @@ impl TraceId {
         self.0 & ONLY_TRACED != 0
     }
 
+    /// Returns whether the permissions of the publisher keep it from listing other clients.
+    pub(crate) fn is_restricted(self) -> bool {
+        self.0 & RESTRICTED != 0
+    }
+
     /// Returns the id for one delivery of the trace.
     pub(crate) fn delivery(self, number: u8) -> Option<RequestId> {
-        RequestId::decode(self.0 | u64::from(number) << 16)
+        RequestId::decode(self.0 | DELIVERY.min(u64::from(number) << 16))
     }
 }
 
@@ -152,10 +159,11 @@ impl Requests {
     }
 
     /// Returns the id for a new trace, and reserves those of its deliveries.
-    pub(crate) fn next_trace(&mut self, is_only: bool) -> TraceId {
-        let first = (self.last | DELIVERY).wrapping_add(1 << 16);
-        self.last = first | DELIVERY;
-        TraceId(first | TRACED | if is_only { ONLY_TRACED } else { 0 })
+    pub(crate) fn next_trace(&mut self, is_only: bool, is_restricted: bool) -> TraceId {
+        let first = (self.last | DELIVERY | RESTRICTED).wrapping_add(1 << 16);
+        self.last = first | DELIVERY | RESTRICTED;
+        let bit = |is_set, bit| if is_set { bit } else { 0 };
+        TraceId(first | TRACED | bit(is_only, ONLY_TRACED) | bit(is_restricted, RESTRICTED))
     }
 
     /// Records that the connection `cid` has received a request. Returns whether it is its first

@@ -11,8 +11,10 @@ use crate::engine::refs::Source;
 use crate::engine::schedule::prices::QUOTED_BYTE_WORK;
 use crate::engine::{Edge, Level};
 use crate::gateway::Wrapped;
-use crate::interest::ConnKey;
+use crate::interest::{ConnKey, Receivers};
+use crate::meter::PATTERN_BYTE_WORK;
 use crate::proto::route::RoutedMessage;
+use crate::proto::server_headers::without_trace;
 use crate::proto::trace::{is_only_traced, is_traced};
 use crate::quote::Quoted;
 use crate::shard_set::ShardSet;
@@ -64,16 +66,7 @@ pub(crate) fn deliver_message(
     if !is_allowed(&parts.cx) {
         return Ok(Outcome::Plain);
     }
-    let mut trace = None;
-    if is_traced(routed.body, routed.headers_len.unwrap_or(0)) {
-        let publish = routed.as_publish();
-        if Traces::is_asked_by_route(parts, key, publish.header_bytes()) {
-            trace = Some(deliveries.begin_trace(parts, edge, (key, account), &publish));
-        } else if is_only_traced(publish.header_bytes()) {
-            return Ok(Outcome::Settled);
-        }
-    }
-    let relayed = Relayed {
+    let relayed = || Relayed {
         conn,
         account,
         routed,
@@ -83,13 +76,46 @@ pub(crate) fn deliver_message(
         passage: sender.passage,
         late_fence: sender.late_fence,
         requester,
-        trace,
+        trace: None,
     };
-    let outcome = relay.deliver(deliveries, parts, edge, found, relayed);
-    Ok(trace.map_or(outcome, |trace| {
+    if is_traced(routed.body, routed.headers_len.unwrap_or(0)) {
+        deliver_traced((relay, deliveries), parts, edge, found, relayed());
+        return Ok(Outcome::Settled);
+    }
+    Ok(relay.deliver(deliveries, parts, edge, found, relayed()))
+}
+
+/// Delivers a message that asks for a trace. If its server has not checked that, the message goes
+/// on without it.
+#[cold]
+#[inline(never)]
+fn deliver_traced(
+    (relay, deliveries): (&mut Relay, &mut Deliveries),
+    parts: &mut Parts,
+    edge: &mut impl Edge,
+    found: Receivers,
+    relayed: Relayed<'_>,
+) {
+    let (key, publish) = (relayed.conn.key(), relayed.routed.as_publish());
+    let headers = publish.header_bytes();
+    parts.cx.quota.charge(headers.len() * PATTERN_BYTE_WORK);
+    let mut body = Vec::new();
+    let untraced;
+    let mut relayed = relayed;
+    if Traces::is_asked_by_route(parts, key, headers) {
+        let from = (key, relayed.account);
+        relayed.trace = Some(deliveries.begin_trace(parts, edge, from, &publish));
+    } else if is_only_traced(headers) {
+        return;
+    } else if let Some(headers) = without_trace(headers) {
+        parts.cx.quota.charge(publish.body.len());
+        untraced = relayed.routed.with_headers(&headers, &mut body);
+        (relayed.routed, relayed.op) = (&untraced, &[]);
+    }
+    relay.deliver(deliveries, parts, edge, found, relayed);
+    if let Some(trace) = relayed.trace {
         deliveries.traces().end(parts, edge, trace);
-        Outcome::Settled
-    }))
+    }
 }
 
 /// Returns whether the subject or the reply subject of a message is wrapped.

@@ -21,7 +21,6 @@ use std::time::Duration;
 use super::connections::Farewell;
 use super::parts::Parts;
 use super::{Level, Limits};
-use crate::auth::traced_body;
 use crate::client::CloseReason;
 use crate::interest::ConnKey;
 use crate::proto::route::{RouteLimits, RouteOp};
@@ -121,8 +120,9 @@ pub(crate) fn trace(parts: &mut Parts, key: ConnKey, op: &RouteOp<'_>, bytes: &[
         let line = Printable(line.unwrap_or_default().trim_ascii_end());
         log.add(Level::Trace, peer, format_args!("->> [{line}]"));
     }
-    if let RouteOp::Message(routed) = op {
-        let body = traced_body(routed.subject, routed.body);
+    if let RouteOp::Message(it) = op
+        && let Some(body) = (parts.cx.config).traced_part(it.subject, it.body, it.headers_len)
+    {
         log.add(
             Level::Trace,
             peer,

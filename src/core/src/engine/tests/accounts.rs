@@ -3,6 +3,7 @@
 //! Each test runs with all clients on one shard, and with each client on a shard of its own. The
 //! simulator tests how the steps of several shards interleave.
 
+mod headers;
 mod latency;
 mod links;
 mod moves;

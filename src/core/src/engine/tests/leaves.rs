@@ -3,6 +3,7 @@
 mod accepting;
 mod clusters;
 mod dialling;
+mod headers;
 mod imports;
 mod slow_lines;
 

@@ -21,6 +21,17 @@ pub use parse::{Filters, Parsed, announced_version, parse};
 pub use properties::{Properties, Property, Value, allowed};
 pub use reason::{Fault, Reason};
 
+use super::headers;
+use crate::permissions::copies::HELD_PREFIX;
+
+/// Header with the subject of a message with QoS 2 that a stream holds until its PUBREL.
+pub(crate) const HELD_SUBJECT: &str = "Nmqtt-Subject";
+
+/// Returns the subject in the `headers` of a message on `subject`, if it is such a held one.
+pub(crate) fn held_subject<'a>(subject: &[u8], headers: &'a [u8]) -> Option<&'a [u8]> {
+    (subject.starts_with(HELD_PREFIX.as_bytes())).then(|| headers::value(headers, HELD_SUBJECT))?
+}
+
 /// Version of the protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Version {

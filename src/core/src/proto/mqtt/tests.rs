@@ -127,7 +127,9 @@ fn topics_have_the_subjects_of_nats_server() {
         ["", "a+", "#/a", "a/b#"].map(topic::pattern),
         [None, None, None, None]
     );
-    for subject in [&b"a+b"[..], b"\xff", b"/", "\u{ffff}".as_bytes()] {
+    let others = ["doors.op/en", "a/", "a..b", "a.*", "a>", "a/2a"].map(str::as_bytes);
+    let invalid = [&b"a+b"[..], b"\xff", b"/", "\u{ffff}".as_bytes()];
+    for subject in others.into_iter().chain(invalid) {
         assert_eq!(topic::push_topic(&mut Vec::new(), subject), None);
     }
 }
@@ -142,6 +144,14 @@ proptest! {
         let mut back = Vec::new();
         prop_assert!(topic::push_topic(&mut back, &subject).is_some());
         prop_assert_eq!(back, topic.as_bytes());
+    }
+
+    #[test]
+    fn no_two_subjects_have_one_topic(text in "(a|a|ü|/|/|\\.|\\.|\\*|>| |20|2A|2a|3E){1,6}") {
+        let mut topic = Vec::new();
+        if topic::push_topic(&mut topic, text.as_bytes()).is_some() {
+            prop_assert_eq!(subject(str::from_utf8(&topic).unwrap()).unwrap(), text.as_bytes());
+        }
     }
 
     #[test]

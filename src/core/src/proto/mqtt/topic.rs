@@ -8,6 +8,9 @@
 //! | `+` and `#` in a filter | `*` and `>` |
 //!
 //! nats-server has the same subjects, but not the third row.
+//!
+//! A subject has a topic only if it is the subject for that topic. Otherwise a publisher could
+//! avoid a permission by another spelling.
 
 use super::is_accepted;
 use crate::subject::tokens;
@@ -27,7 +30,7 @@ const ESCAPES: [(u8, &[u8]); 4] = [
 /// The byte of a subject for each byte of a topic. 0 stands for one that needs more than that.
 static SUBJECT_BYTES: [u8; 256] = byte_map(b'/', b'.', b". *>");
 /// The byte of a topic for each byte of a subject. 0 stands for one that needs more than that.
-static TOPIC_BYTES: [u8; 256] = byte_map(b'.', b'/', b"/+#");
+static TOPIC_BYTES: [u8; 256] = byte_map(b'.', b'/', b"/+# *>");
 
 /// Returns a table that replaces a `separator`, and keeps the printable bytes that are not `odd`.
 const fn byte_map(separator: u8, replacement: u8, mut odd: &[u8]) -> [u8; 256] {
@@ -115,11 +118,11 @@ pub fn pattern(filter: &str) -> Option<Vec<u8>> {
     (!filter.is_empty()).then_some(out)
 }
 
-/// Appends the topic for a subject to the empty `out`. Returns `None` if there is none, because a
-/// client would close its connection for it.
+/// Appends the topic for a subject to the empty `out`. Returns `None` if there is none: the topic
+/// belongs to another subject, or a client would close its connection for it.
 #[inline]
 pub fn push_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
-    match !subject.is_empty() && push_mapped(out, subject, &TOPIC_BYTES) {
+    match tokens(subject).all(|it| !it.is_empty()) && push_mapped(out, subject, &TOPIC_BYTES) {
         true => Some(()),
         false => push_any_topic(out, subject),
     }
@@ -131,7 +134,7 @@ pub(super) fn push_any_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
         while let Some(slash) = token.iter().position(|&byte| byte == b'/') {
             out.extend_from_slice(&token[..slash]);
             let escape = ESCAPES.iter().find(|it| token[slash..].starts_with(it.1));
-            // As in nats-server, any other slash is dropped.
+            // Any other slash is an empty level, or fails the comparison below.
             out.extend(escape.map(|it| it.0));
             token = &token[slash + escape.map_or(1, |it| it.1.len())..];
         }
@@ -139,6 +142,9 @@ pub(super) fn push_any_topic(out: &mut Vec<u8>, subject: &[u8]) -> Option<()> {
         out.push(b'/');
     }
     out.pop();
-    let is_valid = |topic: &str| !topic.contains(['+', '#']) && is_accepted(topic);
-    (!out.is_empty() && str::from_utf8(out).is_ok_and(is_valid)).then_some(())
+    let is_valid = |topic: &&str| !topic.is_empty() && !topic.contains(['+', '#']);
+    let topic = str::from_utf8(out).ok().filter(is_valid)?;
+    let mut own = Vec::with_capacity(subject.len());
+    push_any_subject(&mut own, topic)?;
+    (own == subject).then_some(())
 }

@@ -34,6 +34,17 @@ pub struct RoutedMessage<'a> {
 }
 
 impl<'a> RoutedMessage<'a> {
+    /// Returns the message with other `headers`. Its body is built in `buffer`.
+    pub fn with_headers(&self, headers: &[u8], buffer: &'a mut Vec<u8>) -> Self {
+        *buffer = [headers, &self.body[self.headers_len.unwrap_or(0)..]].concat();
+        RoutedMessage {
+            headers_len: Some(headers.len()),
+            body: buffer,
+            tail: None,
+            ..*self
+        }
+    }
+
     /// Returns the name of the account. It is empty on a pinned connection.
     #[inline(always)]
     pub fn account(&self) -> &'a [u8] {

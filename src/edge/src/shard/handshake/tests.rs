@@ -537,7 +537,8 @@ fn start_of_a_signature_is_no_way_around_tls() {
     };
     assert_eq!(after(Client, "").0.early_input, b"P");
     assert_eq!(failure(&after(Client, TLS).1).0, Part::Proxy);
-    assert_eq!(failure(&after(WebSocket, WS).1).0, Part::Proxy);
+    let websocket = WS.replace(" }", &format!(", {PROXY} }}"));
+    assert_eq!(failure(&after(WebSocket, &websocket).1).0, Part::Proxy);
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Tests of one resolver. `cluster` has random histories of three.
+//! Tests of one resolver. `cache` has those with a source. `cluster` has random histories of three.
 
+mod cache;
 mod cluster;
 mod member;
 

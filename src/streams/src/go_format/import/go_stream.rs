@@ -257,10 +257,13 @@ impl GoStream {
             Entry::Imported(import_record) if self.is_defined(disk)? => import_record,
             Entry::Imported(_) | Entry::Final => return Ok(Status::Unchanged),
         };
+        // The error of a device says nothing about a change.
+        if self.is_locked(disk) {
+            return Ok(Status::Changed);
+        } else if stamp(disk, &self.path())? == import_record.stamp {
+            return Ok(Status::Unchanged);
+        }
         let compare = || {
-            if stamp(disk, &self.path())? == import_record.stamp {
-                return Ok(Status::Unchanged);
-            }
             log::info!("Comparing {:?} with what was imported", self.path());
             let (_, current) = self.open(disk)?.read(&mut |_| Ok(()))?;
             if !import_record.covers(&current) {

@@ -65,12 +65,17 @@ pub(in crate::go_format) fn own_streams(
     accounts
 }
 
-/// Adds the remedy to an error that keeps us from reading the store of nats-server.
+/// Adds the remedy to an error that keeps us from reading the store of nats-server. Only an error
+/// of the device keeps its kind, because it may pass.
 pub(in crate::go_format) fn unreadable(error: io::Error) -> io::Error {
-    io::Error::other(format!(
+    let text = format!(
         "Cannot look for streams of nats-server: {error}. Let the user of this server read all of \
          \"jetstream\" in the store directory (chown -R), or move the streams of nats-server away"
-    ))
+    );
+    match error.kind() {
+        ErrorKind::InvalidData => io::Error::new(error.kind(), text),
+        _ => io::Error::other(text),
+    }
 }
 
 /// What a start does with a stream of nats-server.
@@ -89,7 +94,7 @@ pub(in crate::go_format) fn select_one(
     own: &BTreeMap<String, Own>,
 ) -> io::Result<Selection> {
     let path = stream.path();
-    let about = |error| unreadable(io::Error::other(format!("{path:?}: {error}")));
+    let about = |it: io::Error| unreadable(io::Error::new(it.kind(), format!("{path:?}: {it}")));
     let ours = own
         .get(&stream.account)
         .and_then(|own| own.paths.get(&stream.name));
@@ -101,6 +106,9 @@ pub(in crate::go_format) fn select_one(
         (_, None) => return Ok(Selection::Import),
         _ if !stream.is_defined(disk).map_err(about)? => return Ok(Selection::Skip),
         (Status::New, Some(ours)) => (ours, "This server has its own stream with the name of"),
+        (Status::Changed, Some(ours)) if stream.is_locked(disk) => {
+            (ours, "Neither key nor prev_key of jetstream opens")
+        }
         (Status::Changed, Some(ours)) => (ours, "Since its import, nats-server has changed"),
     };
     Ok(Selection::Conflict(format!(
@@ -161,7 +169,7 @@ fn missing_bytes(disk: &dyn Disk, streams: &[GoStream]) -> io::Result<u64> {
 /// imported, with the reasons. `seed` must be random.
 ///
 /// # Errors
-/// After an error, the server must not start. The message names the remedy.
+/// After an error, the server must serve no streams. The message names the remedy.
 pub(crate) fn import_all(
     disk: &dyn Disk,
     directories: &mut Vec<Directory>,
@@ -205,5 +213,24 @@ pub(crate) fn import_all(
             Err(error) => refused.push((stream, format!("cannot import {path:?}: {error}"))),
         }
     }
+    if directories.is_empty() {
+        check_device(disk, &refused)?;
+    }
     Ok(refused)
+}
+
+/// Fails if the device lets none of the `refused` streams be read. A server without other streams
+/// then repeats its start, so the import goes on once the error has passed.
+fn check_device(disk: &dyn Disk, refused: &[(GoStream, String)]) -> io::Result<()> {
+    let mut result = Ok(());
+    for (stream, _) in refused {
+        let path = stream.path();
+        match record::stamp(disk, &path) {
+            Err(error) if error.kind() == ErrorKind::InvalidData && !stream.is_locked(disk) => {
+                result = Err(io::Error::new(error.kind(), format!("{path:?}: {error}")));
+            }
+            _ => return Ok(()),
+        }
+    }
+    result.map_err(unreadable)
 }

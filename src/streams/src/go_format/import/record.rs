@@ -15,7 +15,7 @@ use crate::files::ROOT;
 use crate::go_format::content::Content;
 use crate::go_format::input::open;
 use crate::go_format::tree::walk_directory;
-use crate::interface::Disk;
+use crate::interface::{Disk, Nanos};
 
 /// Most bytes of an import record that are read.
 const RECORD_BYTES_MAX: u64 = 4096;
@@ -151,6 +151,11 @@ impl RecordFile {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             _ => disk.sync_directory(&folder()),
         }
+    }
+
+    /// Returns a time of day after the import of the stream, if that is known.
+    pub(in crate::go_format) fn written_at(&self, disk: &dyn Disk) -> Option<Nanos> {
+        disk.written_at(&self.0)
     }
 
     fn prepared(&self) -> String {

@@ -56,6 +56,8 @@ const FILE: &str = "takeover";
 pub(crate) struct Takings {
     /// The keys of all streams on the volume, except those that a single server has imported.
     keys: BTreeSet<String>,
+    /// Those of the keys whose copy the cluster has imported without a doubt. A file can lack them.
+    whole: Option<BTreeSet<String>>,
     /// The [digest](Assignments::digest) of the volume, once all is imported.
     digest: u32,
     /// The [place](Assignments::place) of the volume. Each election among nats-servers raises it on
@@ -100,6 +102,26 @@ pub(crate) struct Terms {
 impl Takings {
     pub(crate) fn read(disk: &dyn Disk) -> io::Result<Self> {
         Ok(files::rescue::read(disk, FILE)?.unwrap_or_default())
+    }
+
+    /// Returns whether a cluster has begun to import this volume.
+    pub(in crate::go_format) fn has_begun(&self) -> bool {
+        self.place.is_some() || !self.keys.is_empty()
+    }
+
+    /// Returns whether the cluster has imported the copy of a stream without a doubt, or `None` if
+    /// the stream is not part of the takeover. `own` is the id of this member's copy.
+    pub(in crate::go_format) fn is_whole(
+        &self,
+        stream: &GoStream,
+        own: Option<u64>,
+    ) -> Option<bool> {
+        let key = stream.key();
+        self.keys.contains(&key).then(|| match &self.whole {
+            Some(whole) => whole.contains(&key),
+            // A stream in doubt has no other replica than that of its importer.
+            None => own.is_some_and(|id| self.imports.get(&id).is_none_or(|it| it.doubt.is_none())),
+        })
     }
 
     /// Lists the streams that belong to the takeover. `system` is the system account.
@@ -179,6 +201,11 @@ pub(crate) fn take_over(
         digest: 0,
         place: volume.assignments.as_ref().map(|it| it.place),
         keys: volume.copies.keys().cloned().collect(),
+        whole: Some(BTreeSet::from_iter(
+            (choices.iter())
+                .filter(|it| it.doubt.is_none() && it.compared.contains(own))
+                .map(|it| it.key.to_owned()),
+        )),
         imports: wanted
             .iter()
             .map(|(directory, it)| {

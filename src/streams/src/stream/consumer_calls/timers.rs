@@ -27,7 +27,7 @@ pub(in crate::stream) fn check_right(
 ) -> Result<(), ApiError> {
     let subject = config.metadata.get(WILL_KEY);
     refuse_if(
-        subject.is_some() && subject != caller.may_publish.as_ref(),
+        subject.is_some() && subject.map(String::as_str) != caller.may_publish.as_deref(),
         ApiError::consumer_create(format!(
             "{WILL_KEY} needs a client that may publish to its subject in this account"
         )),

@@ -105,13 +105,14 @@ impl World {
             if self.clock_errors[member] != 0 {
                 server.set_clock(-std::mem::take(&mut self.clock_errors[member]));
             }
-            // A server that could not read or write its key needs a restart.
-            if cluster.server(member).is_alive() && cluster.server(member).report().locked.is_some()
-            {
-                cluster.kill(member);
-            }
             cluster.start(member);
         }
+        // These members have no catalogue that would repeat an assignment until they can take it.
+        let are_open = |all: &mut Cluster| {
+            (all.machines.iter()).all(|it| !it.server.report().is_store_unreadable)
+        };
+        let has_healed = are_open(cluster) || cluster.run_until(60 * SECOND, are_open);
+        assert!(has_healed, "a store stays unreadable");
     }
 
     /// Checks that the cluster recovers, that all replicas are equal, and that they have all that

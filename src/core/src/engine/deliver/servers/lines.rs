@@ -10,9 +10,12 @@ use crate::engine::Limits;
 use crate::engine::deliver::Fanout;
 use crate::engine::peers::{Envelope, TraceId};
 use crate::interest::ConnKey;
+use crate::link::denials::denies_message;
+use crate::mqtt::{RESERVED_PREFIX, message_in_answer};
+use crate::permissions::Permissions;
 use crate::proto::Run;
 use crate::proto::leaf::LINE_BYTES_MAX;
-use crate::proto::route::{Dialect, write};
+use crate::proto::route::{Dialect, split_stream_reply, write};
 
 /// Room for the sizes at the end of a line.
 const SIZES_BYTES_MAX: usize = 32;
@@ -106,13 +109,24 @@ impl Fanout<'_> {
         origin: Option<&[u8]>,
     ) {
         if let Some(headers) = self.trace_to_server(&receivers[0].target, message, id) {
-            let mut buffer = Vec::new();
-            let copy = Envelope {
-                is_special: false,
-                ..message.with_headers(&headers, &mut buffer)
-            };
-            self.send(receivers, &copy, origin);
+            self.send_with_headers(receivers, (message, &headers), origin);
         }
+    }
+
+    /// Sends a copy of a message with other headers.
+    #[cold]
+    fn send_with_headers(
+        &mut self,
+        receivers: &[Receiver],
+        (message, headers): (&Envelope<'_>, &[u8]),
+        origin: Option<&[u8]>,
+    ) {
+        let mut buffer = Vec::new();
+        let copy = Envelope {
+            is_special: false,
+            ..message.with_headers(headers, &mut buffer)
+        };
+        self.send(receivers, &copy, origin);
     }
 
     /// Works like [`send`](Self::send) for the usual case, in which the compiler removes the loops.
@@ -133,6 +147,11 @@ impl Fanout<'_> {
         message: &Envelope<'_>,
         origin: Option<&[u8]>,
     ) {
+        if receivers[0].is_shadow
+            && let Some(headers) = self.headers_for_importer(&receivers[0].target, message)
+        {
+            return self.send_with_headers(receivers, (message, &headers), origin);
+        }
         let key = receivers[0].target.conn;
         let wires = self.connections.wires();
         let Some(wire) = wires.get(key) else {
@@ -153,7 +172,7 @@ impl Fanout<'_> {
                 Dialect::Two if !wire.side.is_leaf() => {
                     self.send_with_slow_subjects(receivers, message, origin)
                 }
-                Dialect::Two => self.send_with_replies(receivers, message, form),
+                Dialect::Two => self.send_with_checks(receivers, message, form),
             };
         }
         let line = &mut self.scratch.line;
@@ -231,9 +250,10 @@ impl Fanout<'_> {
         }
     }
 
-    /// Sends a message on a leaf connection that has reply permits or wrapped reply subjects.
-    #[cold]
-    fn send_with_replies(&mut self, receivers: &[Receiver], message: &Envelope<'_>, form: Form) {
+    /// Sends a message on a leaf connection that has deny lists, reply permits or wrapped reply
+    /// subjects.
+    #[inline(never)]
+    fn send_with_checks(&mut self, receivers: &[Receiver], message: &Envelope<'_>, form: Form) {
         let key = receivers[0].target.conn;
         let Some(wire) = self.connections.wires().get(key) else {
             return;
@@ -241,6 +261,17 @@ impl Fanout<'_> {
         let subject = receivers[0]
             .imported_subject(self.set)
             .unwrap_or(message.subject);
+        let (mut message, mut form, mut tail) = (*message, form, Vec::new());
+        if (wire.denials.as_ref()).is_some_and(|it| hides_denied_subject(it, subject, &message)) {
+            self.meter.charge(message.tail.len());
+            // In a queue group, another member may be allowed to get the message.
+            let is_for_one = receivers.iter().all(|it| it.group.is_none());
+            match emptied_for_session(&message, &mut tail).filter(|_| is_for_one) {
+                Some(empty) => (message, form.has_headers) = (empty, false),
+                None => return,
+            }
+        }
+        let message = &message;
         let line = &mut self.scratch.line;
         line.clear();
         if let Some(via) = via_of(message, wire) {
@@ -250,7 +281,7 @@ impl Fanout<'_> {
         let wrapped = wire.wrapped.get(self.connections[key].account(), subject);
         push_word(line, wrapped.as_deref().unwrap_or(subject));
         self.finish_line(key, receivers, message, form);
-        if self.connections[key].has_permissions() {
+        if (self.connections[key].permissions()).is_some_and(|it| it.responses().is_some()) {
             self.watch(receivers[0].target.sub);
         }
     }
@@ -369,6 +400,42 @@ impl Fanout<'_> {
             );
         }
     }
+}
+
+/// Returns whether a message on an allowed `subject` has a stored message whose subject is denied.
+/// The match has seen neither its reply subject nor its body.
+#[inline]
+fn hides_denied_subject(denials: &Permissions, subject: &[u8], message: &Envelope<'_>) -> bool {
+    if !message.is_from_stream && !subject.starts_with(RESERVED_PREFIX) {
+        return false;
+    }
+    let (headers, payload) = message.split_body();
+    let stored = message.line().reply.and_then(split_stream_reply);
+    denies_message(denials, (stored.map_or(subject, |it| it.1), headers), None)
+        || message_in_answer(subject, payload)
+            .is_some_and(|(own, headers)| denies_message(denials, (own.as_bytes(), &headers), None))
+}
+
+/// Returns a delivery to the session of a device without its subject and body, or `None` for any
+/// other message. The session acknowledges that. Withheld ones would stay pending, and fill its
+/// consumer. The new tail is encoded in `buffer`.
+#[cold]
+fn emptied_for_session<'a>(
+    message: &Envelope<'a>,
+    buffer: &'a mut Vec<u8>,
+) -> Option<Envelope<'a>> {
+    let reply = message
+        .line()
+        .reply
+        .filter(|_| message.subject.starts_with(RESERVED_PREFIX));
+    let reply = [split_stream_reply(reply?)?.0, b"@$MQTT.withheld"].concat();
+    Some(Envelope {
+        tail: Envelope::write_tail(buffer, [Some(&reply), None], b"0", Some(b"")),
+        body_len: 0,
+        headers_len: 0,
+        shared_body: None,
+        ..*message
+    })
 }
 
 #[inline(always)]

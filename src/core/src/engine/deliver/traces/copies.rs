@@ -2,6 +2,9 @@
 //!
 //! A copy that is stored or enters another account has its trace switched off. Otherwise a later
 //! server would publish reports there, on a subject that the publisher has chosen.
+//!
+//! A report names clients and leaves only if a request to the system account could list them. No
+//! other server knows the permissions of the publisher, so a trace ends here if they forbid that.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +16,13 @@ use crate::engine::parts::Parts;
 use crate::engine::peers::{Envelope, TraceId};
 use crate::engine::schedule::prices::TRACE_WORK;
 use crate::interest::{ConnKey, SubId, Target};
-use crate::proto::trace::{self, DISABLED};
+use crate::proto::server_headers::{with_trace, without_trace};
+use crate::proto::trace::{self, Trace};
 
 const NOT_SENT: &str = "Not delivered because remote does not support message tracing";
 const NOT_FOLLOWED: &str = "Message delivered but remote does not support message tracing so no \
                             trace event generated from there";
+const RESTRICTED: &str = "Not traced further because the publisher may not list other clients";
 const NO_ECHO: &str = "Not delivered because of no echo";
 const NOT_TAKEN: &str = "Not delivered because client is closed or too slow";
 
@@ -60,8 +65,11 @@ impl Fanout<'_> {
             let is_open = self.connections[target.conn].is_open() && !is_excluded;
             self.progress.is_received |= is_open;
             is_open
-        } else if is_imported || self.connections[target.conn].is_internal() {
-            let headers = trace::rewrite(message.split_body().0, DISABLED, None);
+        } else if is_imported {
+            self.copy_to_importer(target, message)
+        } else if self.connections[target.conn].is_internal()
+            && let Some(headers) = without_trace(message.split_body().0)
+        {
             self.meter.charge(message.body_len);
             self.copy_unchecked(
                 target,
@@ -90,20 +98,29 @@ impl Fanout<'_> {
         let is_imported = self.subs[target.sub].parent().is_some();
         self.meter.charge(message.body_len);
         self.progress.is_received |= id.is_only();
-        if is_imported || !(wire.has_traces && wire.has_headers) {
-            let error = if id.is_only() { NOT_SENT } else { NOT_FOLLOWED };
+        if is_imported || id.is_restricted() || !(wire.has_traces && wire.has_headers) {
+            let error = match (id.is_restricted(), id.is_only()) {
+                (true, _) => RESTRICTED,
+                (false, true) => NOT_SENT,
+                (false, false) => NOT_FOLLOWED,
+            };
             self.note_copy(target, None, (!is_imported).then_some(error));
-            return (!id.is_only()).then(|| trace::rewrite(headers, DISABLED, None));
+            return without_trace(headers).filter(|_| !id.is_only());
         }
         let hops = &mut self.scratch.traces.hops;
         let number = hops.find(&id).unwrap_or(0) + 1;
         hops.insert(id, number);
         // Only a server can name a place. Its messages begin their traces on this shard.
         let hop = match trace::hop(headers).filter(|_| id.shard() == self.cx.shard) {
-            Some(own) => format!("{:.256}.{number}", text(own)),
+            Some(own) => format!("{own}.{number}"),
             None => number.to_string(),
         };
-        let headers = trace::rewrite(headers, trace::destination(headers)?, Some(&hop));
+        let trace = Trace {
+            destination: trace::destination(headers)?,
+            hop: Some(&hop),
+            is_only: id.is_only(),
+        };
+        let headers = with_trace(headers, trace);
         self.note_copy(target, Some(hop), None);
         Some(headers)
     }
@@ -115,7 +132,7 @@ impl Copied {
         self,
         parts: &Parts,
         streams: &BTreeMap<Box<[u8]>, Box<str>>,
-        message: &Envelope<'_>,
+        (id, message): (TraceId, &Envelope<'_>),
         time: &str,
         lines: &mut Vec<u8>,
     ) {
@@ -146,12 +163,15 @@ impl Copied {
             None if connection.is_internal() => return,
             None => event_of_connection(parts, "eg", self.conn),
         };
-        if connection.is_client() {
-            event["sub"] = text(sub.subject()).into();
-            event["queue"] = sub.queue().map(text).into();
-        }
         if connection.is_client() || connection.peer.is_leaf() {
             event["acc"] = account.into();
+            if id.is_restricted() || !parts.cx.config.accounts.has_system_services() {
+                event["cid"].take();
+                event["name"].take();
+            } else if connection.is_client() {
+                event["sub"] = text(sub.subject()).into();
+                event["queue"] = sub.queue().map(text).into();
+            }
         }
         event["hop"] = self.hop.into();
         event["error"] = self.error.into();

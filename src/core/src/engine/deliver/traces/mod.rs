@@ -24,7 +24,8 @@ use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, Envelope, Recent, RequestId, TraceId};
 use crate::engine::schedule::prices::{IMPORT_WORK, QUOTED_BYTE_WORK};
 use crate::interest::ConnKey;
-use crate::proto::{Publish, trace};
+use crate::proto::Publish;
+use crate::proto::trace::Trace;
 use crate::subject::{is_jetstream_command, is_reserved_subject, is_valid_literal};
 use copies::Copied;
 use report::Report;
@@ -103,8 +104,8 @@ impl Traces {
     pub(crate) fn is_asked_by_route(parts: &Parts, key: ConnKey, headers: &[u8]) -> bool {
         let wire = parts.connections.wires().get(key);
         wire.is_some_and(|it| it.has_traces)
-            && trace::hop(headers).is_some()
-            && trace::destination(headers).is_some_and(|it| is_subject_for_reports(parts, it))
+            && Trace::of_server(headers)
+                .is_some_and(|it| is_subject_for_reports(parts, it.destination))
     }
 
     pub(super) fn begin(
@@ -198,7 +199,7 @@ impl Traces {
         for copied in mem::take(&mut self.copied) {
             // The shard of the trace cuts its report at the same size.
             if lines.len() <= report::EVENT_BYTES_MAX {
-                copied.write_events(parts, &self.streams, message, &time, &mut lines);
+                copied.write_events(parts, &self.streams, (id, message), &time, &mut lines);
             }
         }
         parts.cx.quota.charge(lines.len() * QUOTED_BYTE_WORK);

@@ -9,7 +9,7 @@ use crate::engine::connections::Protocol;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
 use crate::proto::info::ServerInfo;
-use crate::proto::{Publish, trace};
+use crate::proto::{self, Publish, trace};
 
 /// Size of the events in bytes from which further ones are left out. That is about 2000 copies.
 pub(super) const EVENT_BYTES_MAX: usize = 256 * 1024;
@@ -99,7 +99,8 @@ impl Report {
         let headers = publish.header_bytes();
         let shown = &headers[..headers.len().min(HEADER_BYTES_MAX)];
         let mut fields = Map::new();
-        for (name, value) in trace::fields(shown) {
+        let is_shown = |(name, value): &(&[u8], &[u8])| !name.is_empty() && !value.is_empty();
+        for (name, value) in proto::headers::fields(shown).filter(is_shown) {
             if let Value::Array(values) = fields.entry(text(name)).or_insert(json!([])) {
                 values.push(text(value).into());
             }

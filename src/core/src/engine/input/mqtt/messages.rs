@@ -230,8 +230,10 @@ impl FromDevice<'_> {
             input,
             limits,
         };
-        let may_be_translated =
-            parts.connections[key].is_translated() || imports::is_special(publish.subject);
+        let device = &parts.connections[key];
+        let may_be_translated = device.is_translated()
+            || imports::is_special(publish.subject)
+            || device.client.has_denials && device.restricts_headers(publish.subject, &publish);
         let owners = (&mut *self.imports, &mut *self.deliveries);
         may_be_translated
             .then(|| handle_translated(owners, parts, edge, key, op))

@@ -388,7 +388,7 @@ fn link_ignores_max_pending_and_refuses_with_429_beyond_its_own_limit() {
 }
 
 #[test]
-fn denial_applies_to_stored_subjects_once_a_subscription_overlaps_it() {
+fn denial_applies_to_stored_subjects_with_any_subscription() {
     with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
         let mut rules = Rules::default();
         rules.subscribe.deny.push(Entry {
@@ -399,7 +399,7 @@ fn denial_applies_to_stored_subjects_once_a_subscription_overlaps_it() {
         let link = open_link(s, "A", Pacing::Always, "");
         let deliveries = format!("PUB in {ACK}@s.secret 0\r\n\r\nPUB in {ACK}@s.open 0\r\n\r\n");
         for (text, expected) in [
-            ("SUB other.* 2\r\n", [1, 1]),
+            ("SUB other.* 2\r\n", [0, 1]),
             ("SUB s.* 3\r\n", [0, 1]),
             ("SUB > 4\r\nSUB in q 5\r\n", [0, 3]),
         ] {
@@ -408,6 +408,27 @@ fn denial_applies_to_stored_subjects_once_a_subscription_overlaps_it() {
             let received = s.received(client);
             let counts = ["MSG s.secret ", "MSG s.open "].map(|it| received.matches(it).count());
             assert_eq!(counts, expected, "{text}");
+        }
+    });
+}
+
+#[test]
+fn stored_trace_leaves_the_streams_switched_off() {
+    with_streams(&[AccountSpec::named("A")], &Limits::default(), |s| {
+        let link = open_link(s, "A", Pacing::Never, "");
+        let reader = s.connect("A", "SUB > 1\r\n");
+        let headers = "NATS/1.0\r\nA: 1\r\nNats-Trace-Dest: t\r\nNats-Trace-Only: true\r\n\r\n";
+        let expected = "NATS/1.0\r\nNats-Trace-Dest: trace disabled\r\nA: 1\r\n\r\n";
+        for payload in ["", &"x".repeat(300_000)] {
+            let message = |start: &str, headers: &str| {
+                let len = headers.len();
+                format!(
+                    "{start} {len} {}\r\n{headers}{payload}\r\n",
+                    len + payload.len()
+                )
+            };
+            s.send(link, &message("HPUB a r", headers).repeat(3));
+            assert!(s.received(reader) == message("HMSG a 1 r", expected).repeat(3));
         }
     });
 }

@@ -12,6 +12,28 @@ fn traced(words: &str, is_only: bool) -> String {
     format!("HPUB {words} {0} {0}\r\n{headers}\r\n", headers.len())
 }
 
+/// Runs `test` on servers that also have a system account, so that reports name clients.
+fn with_system(specs: &[AccountSpec], test: impl Fn(&mut Server)) {
+    on_each_server(specs, |s| {
+        let spec = AccountsSpec {
+            system: Some("$SYS".into()),
+            ..AccountsSpec::of(specs.iter().cloned())
+        };
+        s.switch_to(Arc::new(Accounts::compile(spec, &s.accounts).unwrap()));
+        test(s);
+    });
+}
+
+fn denying(subject: &str) -> Option<Permissions> {
+    Some(Permissions::new(Rules {
+        publish: AccessLists {
+            allow: None,
+            deny: Vec::from_iter(entry(subject)),
+        },
+        ..Rules::default()
+    }))
+}
+
 /// Returns the events of each report in `received`, each as its type and its texts.
 fn reports(received: &str) -> Vec<Vec<String>> {
     let describe = |event: &Value| {
@@ -34,7 +56,7 @@ fn reports(received: &str) -> Vec<Vec<String>> {
 
 #[test]
 fn one_report_has_the_receivers_of_all_shards() {
-    on_each_server(&[AccountSpec::named("A").mapping("old", "new")], |s| {
+    with_system(&[AccountSpec::named("A").mapping("old", "new")], |s| {
         let publisher = s.connect("A", "SUB t 1\r\n");
         let subscriptions = [
             "SUB new 1",
@@ -58,7 +80,7 @@ fn one_report_has_the_receivers_of_all_shards() {
 
 #[test]
 fn traced_message_keeps_its_place_and_a_wide_report_is_cut() {
-    on_each_server(&[AccountSpec::named("A")], |s| {
+    with_system(&[AccountSpec::named("A")], |s| {
         let publisher = s.connect("A", "SUB t 1\r\n");
         let many = String::from_iter((0..4000).map(|sid| format!("SUB a {sid}\r\n")));
         let reader = s.connect("A", &many);
@@ -84,7 +106,7 @@ fn request_is_followed_into_an_exporter_only_with_its_consent() {
             allows_trace,
             ..service()
         };
-        on_each_server(&accounts(export), |s| {
+        with_system(&accounts(export), |s| {
             let responder = s.connect("P", "SUB svc 1\r\nSUB t 2\r\n");
             let requester = s.connect("A", "SUB t 1\r\nSUB inbox 2\r\n");
             let expected = &["in A", "si P svc", "eg P svc"][..2 + usize::from(allows_trace)];
@@ -128,7 +150,7 @@ fn importer_of_a_stream_is_shown_only_with_its_consent() {
             AccountSpec::named("P").exporting(ExportSpec::stream("news")),
             AccountSpec::named("A").importing(import),
         ];
-        on_each_server(&specs, |s| {
+        with_system(&specs, |s| {
             let publisher = s.connect("P", "SUB t 1\r\n");
             let reader = s.connect("A", "SUB * 1\r\n");
             s.send(publisher, &traced("news", false));
@@ -149,15 +171,8 @@ fn publisher_needs_the_right_to_the_destination() {
         ("a", vec![["in A Permissions Violation for Publish"]]),
     ] {
         on_each_server(&[AccountSpec::named("A")], |s| {
-            let rules = Rules {
-                publish: AccessLists {
-                    allow: None,
-                    deny: Vec::from_iter(entry(denied)),
-                },
-                ..Rules::default()
-            };
             let reader = s.connect("A", "SUB > 1\r\n");
-            let publisher = s.connect_as("A", Some(Permissions::new(rules)), &traced("a", false));
+            let publisher = s.connect_as("A", denying(denied), &traced("a", false));
             assert!(
                 s.received(publisher)
                     .contains(&format!("Publish to \"{denied}\""))
@@ -167,4 +182,19 @@ fn publisher_needs_the_right_to_the_destination() {
             assert!(!received.contains("HMSG a"));
         });
     }
+}
+
+#[test]
+fn report_names_no_client_that_its_publisher_cannot_list() {
+    let check = |s: &mut Server, permissions| {
+        let connect = r#"CONNECT {"verbose":false,"name":"secret"}"#;
+        s.connect("A", &format!("{connect}\r\nSUB a.* secret 1\r\n"));
+        let text = format!("SUB t 1\r\n{}", traced("a.b", true));
+        let publisher = s.connect_as("A", permissions, &text);
+        let received = s.received(publisher);
+        assert_eq!(reports(&received), [["in A", "eg"]]);
+        assert!(!received.contains("secret") && received.matches("\"cid\"").count() == 1);
+    };
+    on_each_server(&[AccountSpec::named("A")], |s| check(s, None));
+    with_system(&[AccountSpec::named("A")], |s| check(s, denying("$SYS.>")));
 }

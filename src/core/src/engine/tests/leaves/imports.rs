@@ -5,7 +5,7 @@ use super::*;
 use crate::accounts::{AccountSpec, Accounts, AccountsSpec, ExportSpec, ImportSpec};
 
 /// Returns options in which the account `A` imports from `P`, and has a mapping from `source`.
-fn accounts(source: &str) -> EngineConfig {
+pub(super) fn accounts(source: &str) -> EngineConfig {
     let provider = AccountSpec::named("P")
         .exporting(ExportSpec::stream("ev.*"))
         .exporting(ExportSpec::service("svc"));

@@ -39,7 +39,10 @@ pub(super) struct Choice<'a> {
     pub(super) definition: StreamDefinition,
     /// The members that get the stream. The first one imports it.
     pub(super) holders: Vec<Member>,
-    /// The copy of that member. Without one, the stream is empty.
+    /// The members whose copies were compared. Any other copy is unreadable, or has other messages.
+    #[serde(skip)]
+    pub(super) compared: Vec<Member>,
+    /// The copy of the first holder. Without one, the stream is empty.
     pub(super) copy: Option<&'a GoCopy>,
     /// The tail of that copy, if it is imported.
     pub(super) tail: Option<&'a Tail>,
@@ -251,6 +254,7 @@ impl<'a> Volumes<'a> {
         let mut choice = Choice {
             key,
             definition,
+            compared: copies.iter().map(|it| it.member.clone()).collect(),
             copy: Some(copies[0].copy),
             tail: tail.filter(|it| it.is_plain),
             finished: copies

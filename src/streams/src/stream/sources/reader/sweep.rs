@@ -8,6 +8,7 @@
 //! has changed its leader, because the consumer of the reader stays on the old one. Neither may
 //! start at a time, which crashes nats-server 2.9 if a stream in memory has gaps.
 
+use gnatsd_core::proto::headers;
 use serde_json::{Value, json};
 
 use super::backoff::EXTERNAL_ANSWER_TIMEOUT;
@@ -123,7 +124,7 @@ impl Sweep {
                 self.enter(Stage::Running, account);
                 sequence >= self.last || pending == 0
             }
-            (Stage::Running, _) if message.headers.starts_with(b"NATS/1.0 100") => {
+            (Stage::Running, _) if headers::status(message.headers) == Some(100) => {
                 answer_flow_control(flow_subject(message), 0, 0, gate);
                 flow_subject(message).is_empty()
             }

@@ -1,0 +1,108 @@
+//! Applies the permissions of a client or a leaf connection to the messages of streams.
+//!
+//! The subject on which such a message travels is not its own one. A delivery is checked at its
+//! receiver. A request takes the [deny lists](crate::link::denials) to its stream, and a schedule
+//! keeps only subjects that its publisher may use.
+
+use super::{Connection, Connections};
+use crate::engine::context::Context;
+use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
+use crate::interest::{ConnKey, Sub};
+use crate::link::denials::{Denials, Power, denies_message};
+use crate::permissions::Permissions;
+use crate::permissions::copies::{ANSWER_PREFIX, is_for_sessions};
+use crate::proto::Publish;
+use crate::proto::route::split_stream_reply;
+use crate::proto::schedule::{Use, may_name_subjects};
+use crate::proto::server_headers::without_foreign_schedule;
+
+impl Connection {
+    /// Returns whether the deny list keeps a stored message from `sub`.
+    pub(crate) fn is_denied(&self, sub: &Sub, subject: &[u8], headers: &[u8]) -> bool {
+        // A session checks the topic of a stored message itself.
+        !self.is_for_session(sub.subject())
+            && (self.permissions())
+                .is_some_and(|it| denies_message(it, (subject, headers), sub.queue()))
+    }
+
+    /// Returns whether a message that goes to `subject` needs [`Connections::restricted_headers`].
+    #[inline]
+    pub(crate) fn restricts_headers(&self, subject: &[u8], publish: &Publish<'_>) -> bool {
+        (self.has_permissions() || self.client.has_denials)
+            && self.is_about_streams(subject, publish)
+    }
+
+    fn is_about_streams(&self, subject: &[u8], publish: &Publish<'_>) -> bool {
+        let (headers, payload) = publish.body.split_at(publish.header_bytes().len());
+        self.client.has_denials && Power::of(subject, payload).is_some()
+            || !headers.is_empty() && may_name_subjects(headers)
+    }
+
+    /// Returns whether the peer may make a stream use `subject` in this way. `denials` has all its
+    /// deny lists.
+    fn may_schedule(&self, denials: Option<&Permissions>, usage: Use, subject: &[u8]) -> bool {
+        match usage {
+            Use::Target | Use::Scheduler => self.may_always_publish(subject),
+            // An allow list for subscribing often has only inboxes.
+            Use::Source => {
+                denials.is_none_or(|it| !it.denies_receiving(subject) && !is_for_sessions(subject))
+                    && (self.may_always_publish(subject)
+                        || self.permissions().is_none_or(|it| it.may_receive(subject)))
+            }
+        }
+    }
+}
+
+impl Connections {
+    /// Returns the headers with which a message of `key` must go to `subject`, unless it keeps its
+    /// own ones.
+    #[inline]
+    pub(crate) fn restricted_headers(
+        &self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        publish: &Publish<'_>,
+    ) -> Option<Vec<u8>> {
+        (self[key].restricts_headers(subject, publish))
+            .then(|| self.restrict(cx, key, subject, publish))?
+    }
+
+    #[inline(never)]
+    fn restrict(
+        &self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        publish: &Publish<'_>,
+    ) -> Option<Vec<u8>> {
+        let (peer, reply) = (&self[key], publish.reply.unwrap_or_default());
+        let (headers, payload) = publish.body.split_at(publish.header_bytes().len());
+        let lists = match self.wires.get(key) {
+            Some(wire) => wire.denials.as_deref(),
+            None => peer.permissions().map(|it| &**it),
+        };
+        // A delivery shows the headers that its message was stored with, and no stream obeys them.
+        let changed = match split_stream_reply(reply) {
+            Some(_) => None,
+            None => {
+                without_foreign_schedule(headers, |usage, it| peer.may_schedule(lists, usage, it))
+            }
+        };
+        // A session leaves out the denied topics itself, so that its filters can be wider. For one
+        // behind a leaf connection, that connection empties the deliveries.
+        let is_exempt = |power: &Power| {
+            peer.is_for_session(reply)
+                || *power == Power::Pulls && reply.starts_with(ANSWER_PREFIX.as_bytes())
+        };
+        let power = Power::of(subject, payload).filter(|it| !is_exempt(it));
+        let denials = lists
+            .zip(power)
+            .and_then(|(it, power)| Denials::of(it, power, reply));
+        let marked = denials.map(|it| it.mark(changed.as_deref().unwrap_or(headers)));
+        let checked_bytes = marked.as_ref().map_or(headers.len(), Vec::len);
+        cx.quota
+            .charge(checked_bytes * OPERATION_BYTE_WORK + payload.len());
+        marked.or(changed)
+    }
+}

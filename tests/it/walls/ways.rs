@@ -1,0 +1,431 @@
+//! The table of all ways by which a message reaches a client.
+
+use gnatsd_support::{RawClient, TIMEOUT, wait_until};
+use serde_json::{Value, json};
+
+use super::scene::{Client, OPEN, SECRET, Scene, is_refusal, shows};
+use crate::mqtt::client::{
+    ACCEPTED, LOGIN, PUBACK, QOS_1, QOS_2, RETAINED, ack, next_packet, publish, send_connect,
+    store, subscribe,
+};
+
+/// Files below `src`, each with a number of its calls that read or copy a message.
+type Code = &'static [(&'static str, usize)];
+
+/// A way by which a message reaches a client.
+pub(super) struct Way {
+    pub(super) name: &'static str,
+    /// The code that only this way needs, or that it is the first to need.
+    pub(super) code: Code,
+    /// Fails unless the reader gets the allowed message, and not the denied one.
+    pub(super) run: fn(&mut Scene),
+}
+
+const fn way(name: &'static str, code: Code, run: fn(&mut Scene)) -> Way {
+    Way { name, code, run }
+}
+
+/// Code that reads stored messages, and passes none on.
+pub(super) const UNSEEN: Code = &[
+    ("streams/src/contents/lifetimes.rs", 2),
+    ("streams/src/contents/recover.rs", 1),
+    ("streams/src/stream/consumer_calls/timers.rs", 1),
+    ("streams/src/stream/counters.rs", 1),
+    ("streams/src/stream/sources/continuity.rs", 1),
+    ("streams/src/stream/sources/recent.rs", 1),
+];
+
+pub(super) const WAYS: &[Way] = &[
+    way(
+        "a wildcard",
+        &[
+            ("core/src/engine/deliver/copy.rs", 6),
+            ("core/src/engine/deliver/direct.rs", 5),
+            ("core/src/engine/deliver/runs.rs", 2),
+            ("core/src/engine/deliver/servers/lines.rs", 3),
+        ],
+        |it| live(it, ">", "owner", "live"),
+    ),
+    way("a queue group", &[], |it| {
+        live(it, "live.* group", "owner", "live")
+    }),
+    way("a mapping", &[], |it| {
+        live(it, "mapped.*", "owner", "alias")
+    }),
+    way("a stream import", &[], |it| {
+        live(it, "imported.*", "stranger", "imported")
+    }),
+    way("a service import", &[], |it| {
+        live(it, "service.*", "stranger", "service")
+    }),
+    way(
+        "an own pull consumer",
+        &[("streams/src/consumer/deliver.rs", 1)],
+        own_pull_consumer,
+    ),
+    way("an own push consumer", &[], own_push_consumer),
+    way(
+        "the pull consumer of another user",
+        &[],
+        shared_pull_consumer,
+    ),
+    way("a pull in an acknowledgement", &[], pull_in_acknowledgement),
+    way(
+        "the push consumer of another user",
+        &[],
+        shared_push_consumer,
+    ),
+    way(
+        "dead letters",
+        &[("streams/src/consumer/dead_letters.rs", 1)],
+        dead_letters,
+    ),
+    way("MSG.GET", &[("streams/src/stream/get.rs", 1)], |it| {
+        gets(it, "STREAM.MSG.GET.S")
+    }),
+    way("a direct get", &[("streams/src/stream/get.rs", 1)], |it| {
+        gets(it, "DIRECT.GET.S")
+    }),
+    way("other forms of direct gets", &[], other_direct_gets),
+    way("a backup", &[("streams/src/stream/backup.rs", 1)], backup),
+    way("a mirror", &[], |it| {
+        copy(it, "MIRROR", |name, _| json!({"mirror": {"name": name}}))
+    }),
+    way("a source", &[], |it| {
+        copy(it, "SOURCE", |name, _| json!({"sources": [{"name": name}]}))
+    }),
+    way("a source that renames", &[], |it| {
+        copy(it, "RENAMED", |name, subject| {
+            let rule = json!({"src": subject, "dest": "mine"});
+            json!({"sources": [{"name": name, "subject_transforms": [rule]}]})
+        })
+    }),
+    way("a subject transform", &[], subject_transform),
+    way(
+        "republish",
+        &[("streams/src/stream/publish.rs", 1)],
+        republish,
+    ),
+    way("a stream on a deliver subject", &[], captured_deliveries),
+    way("the copies of a device", &[], copies_of_devices),
+    way(
+        "a device with QoS 0",
+        &[("core/src/engine/deliver/devices.rs", 2)],
+        |it| to_device(it, 0),
+    ),
+    way("a device with QoS 1", &[], |it| to_device(it, 1)),
+    way("a retained message", &[], retained),
+    way(
+        "the source of a schedule",
+        &[("streams/src/contents/lifetimes.rs", 3)],
+        schedule,
+    ),
+];
+
+/// The reader subscribes with `filter`, and `user` publishes below `start`.
+fn live(scene: &mut Scene, filter: &str, user: &str, start: &str) {
+    scene.reader.raw.subscribe(filter, 2);
+    scene.sync();
+    let mut publisher = Client::new(scene.far(), user, "");
+    // The interest of other accounts may arrive after that of the reader's.
+    wait_until(TIMEOUT, "the allowed message", || {
+        publisher.send(&format!("{start}.secret"), "", "", SECRET);
+        publisher.send(&format!("{start}.open"), "", "", OPEN);
+        let next = scene.reader.raw.message_within(TIMEOUT / 100);
+        next.inspect(|it| assert!(!shows(it, SECRET)))
+            .is_some_and(|it| shows(&it, OPEN))
+    });
+}
+
+pub(super) fn consumer(stream: &str, name: &str, mut config: Value) -> (String, Value) {
+    config["durable_name"] = name.into();
+    config["ack_policy"] = "explicit".into();
+    let body = json!({"stream_name": stream, "config": config});
+    (format!("CONSUMER.CREATE.{stream}.{name}"), body)
+}
+
+/// The reader may create a consumer with `config` only for the allowed subject.
+fn create_own(scene: &mut Scene, name: &str, mut config: Value) {
+    for filters in [json!([]), json!(["s.*"]), json!(["s.open", "s.secret"])] {
+        config["filter_subjects"] = filters;
+        let (call, body) = consumer("S", name, config.clone());
+        scene.reader.expect_refusal(&call, body);
+    }
+    config["filter_subjects"] = json!(["s.open"]);
+    let (call, body) = consumer("S", name, config);
+    scene.reader.expect_success(&call, body);
+    scene.sync();
+}
+
+fn own_pull_consumer(scene: &mut Scene) {
+    create_own(scene, "own", json!({}));
+    assert!(shows(
+        &scene.reader.call("CONSUMER.MSG.NEXT.S.own", Value::Null),
+        OPEN
+    ));
+}
+
+fn own_push_consumer(scene: &mut Scene) {
+    create_own(scene, "pushed", json!({"deliver_subject": "to.reader"}));
+    scene.reader.raw.subscribe("to.reader", 2);
+    scene.reader.expect_only_open();
+}
+
+/// The denied message stays for the owner, and costs it no delivery. The reader's pull goes on.
+fn shared_pull_consumer(scene: &mut Scene) {
+    let (call, body) = consumer("S", "shared", json!({"max_deliver": 1}));
+    scene.owner.expect_success(&call, body);
+    scene.sync();
+    let pull = "CONSUMER.MSG.NEXT.S.shared";
+    scene.reader.expect_refusal(pull, json!({"batch": 2}));
+    assert!(shows(&scene.owner.call(pull, Value::Null), SECRET));
+    scene.reader.expect_only_open();
+}
+
+fn pull_in_acknowledgement(scene: &mut Scene) {
+    scene
+        .owner
+        .expect_success("STREAM.CREATE.N", json!({"name": "N", "subjects": ["n.*"]}));
+    let (call, body) = consumer("N", "next", json!({}));
+    scene.owner.expect_success(&call, body);
+    scene.sync();
+    scene.owner.ask("n.open", OPEN);
+    scene.owner.ask("n.secret", SECRET);
+    let first = scene.reader.call("CONSUMER.MSG.NEXT.N.next", Value::Null);
+    assert!(shows(&first, OPEN));
+    assert!(is_refusal(&scene.reader.ask(&first.reply.unwrap(), "+NXT")));
+}
+
+fn shared_push_consumer(scene: &mut Scene) {
+    scene.reader.raw.subscribe("to.anybody", 2);
+    scene.sync();
+    let (call, body) = consumer("S", "public", json!({"deliver_subject": "to.anybody"}));
+    scene.owner.expect_success(&call, body);
+    scene.reader.expect_only_open();
+}
+
+fn dead_letters(scene: &mut Scene) {
+    let consent = json!({"gnatsd.dead_letters_from": "S"});
+    let config = json!({"name": "D", "subjects": ["dead"], "metadata": consent});
+    scene.owner.expect_success("STREAM.CREATE.D", config);
+    create_own(
+        scene,
+        "dying",
+        json!({"metadata": {"gnatsd.dead_letter": "dead"}}),
+    );
+    let delivery = scene.reader.call("CONSUMER.MSG.NEXT.S.dying", Value::Null);
+    scene.reader.send(&delivery.reply.unwrap(), "", "", "+TERM");
+    expect_stored(scene, "D");
+}
+
+/// Waits until the reader gets the allowed message as the first one of a stream.
+fn expect_stored(scene: &mut Scene, stream: &str) {
+    let call = format!("STREAM.MSG.GET.{stream}");
+    scene.sync();
+    wait_until(TIMEOUT, "the stored message", || {
+        shows(&scene.reader.call(&call, json!({"seq": 1})), OPEN)
+    });
+}
+
+fn gets(scene: &mut Scene, call: &str) {
+    for (key, secret, open) in [
+        ("seq", json!(1), json!(2)),
+        ("last_by_subj", json!("s.secret"), json!("s.open")),
+        ("next_by_subj", json!("s.*"), json!("s.open")),
+    ] {
+        scene
+            .reader
+            .expect_refusal(call, json!({key: secret, "no_hdr": true}));
+        assert!(shows(&scene.reader.call(call, json!({key: open})), OPEN));
+    }
+}
+
+fn other_direct_gets(scene: &mut Scene) {
+    let (reader, call) = (&mut scene.reader, "DIRECT.GET.S");
+    reader.expect_refusal("DIRECT.GET.S.s.secret", Value::Null);
+    reader.expect_refusal(call, json!({"seq": 1, "batch": 2}));
+    reader.expect_refusal(call, json!({"multi_last": ["s.*"]}));
+    assert!(shows(
+        &reader.call("DIRECT.GET.S.s.open", Value::Null),
+        OPEN
+    ));
+    assert!(shows(
+        &reader.call(call, json!({"seq": 2, "batch": 2})),
+        OPEN
+    ));
+}
+
+fn backup(scene: &mut Scene) {
+    let request = json!({"deliver_subject": "chunks"});
+    scene
+        .reader
+        .expect_refusal("STREAM.SNAPSHOT.S", request.clone());
+    scene.reader.expect_success("STREAM.SNAPSHOT.O", request);
+    scene.reader.raw.subscribe("chunks", 2);
+    assert!(!scene.reader.raw.message().payload.is_empty());
+}
+
+/// The reader may define a stream only as `open`, also by a restore or an update.
+fn define(scene: &mut Scene, name: &str, [mut secret, mut open]: [Value; 2]) {
+    (secret["name"], open["name"]) = (name.into(), name.into());
+    let [create, update, restore] =
+        ["CREATE", "UPDATE", "RESTORE"].map(|it| format!("STREAM.{it}.{name}"));
+    scene.reader.expect_refusal(&create, secret.clone());
+    scene
+        .reader
+        .expect_refusal(&restore, json!({"config": secret}));
+    scene.reader.expect_success(&create, open);
+    scene.reader.expect_refusal(&update, secret);
+    scene.sync();
+}
+
+/// `config` gets the name of an origin, and its subject.
+fn copy(scene: &mut Scene, name: &str, config: fn(&str, &str) -> Value) {
+    define(
+        scene,
+        name,
+        [config("S", "s.secret"), config("O", "o.open")],
+    );
+    expect_stored(scene, name);
+}
+
+fn subject_transform(scene: &mut Scene) {
+    let config = |subject| json!({"subjects": [subject], "subject_transform": {"src": subject, "dest": "mine"}});
+    define(scene, "T", ["t.*", "t.open"].map(config));
+    scene.owner.send("t.secret", "", "", SECRET);
+    scene.owner.send("t.open", "", "", OPEN);
+    expect_stored(scene, "T");
+}
+
+fn republish(scene: &mut Scene) {
+    let config =
+        |subject| json!({"subjects": [subject], "republish": {"src": ">", "dest": "again.>"}});
+    scene.reader.raw.subscribe("again.>", 2);
+    define(scene, "R", ["r.*", "r.open"].map(config));
+    scene.owner.send("r.secret", "", "", SECRET);
+    scene.owner.send("r.open", "", "", OPEN);
+    scene.reader.expect_only_open();
+}
+
+/// A NATS client listens to the subjects of the sessions, and reads their streams.
+fn copies_of_devices(scene: &mut Scene) {
+    // The reader also gets the claim of a session, which must not come before its PONG.
+    scene.reader.raw.subscribe("$MQTT.>", 2);
+    scene.sync();
+    let mut sensor = scene.sensor();
+    let mut keeper = send_connect(scene.far(), LOGIN, 0, &["keeper", "owner", "p"]);
+    keeper.expect(ACCEPTED);
+    store(&mut sensor, QOS_1 | RETAINED, "copy/secret", SECRET);
+    store(&mut keeper, QOS_2, "copy/secret", SECRET);
+    store(&mut sensor, QOS_1 | RETAINED, "copy/open", OPEN);
+    scene.reader.expect_only_open();
+    scene.renew_clients();
+    let get = |topic| json!({"last_by_subj": format!("$MQTT.rmsgs.copy.{topic}")});
+    let call = "STREAM.MSG.GET.$MQTT_rmsgs";
+    scene.reader.expect_refusal(call, get("secret"));
+    assert!(shows(&scene.reader.call(call, get("open")), OPEN));
+    let (call, body) = consumer("$MQTT_rmsgs", "spy", json!({}));
+    scene.reader.expect_success(&call, body);
+    scene.sync();
+    scene
+        .reader
+        .expect_refusal("CONSUMER.MSG.NEXT.$MQTT_rmsgs.spy", Value::Null);
+    let (call, body) = consumer("$MQTT_rmsgs", "out", json!({"deliver_subject": "anywhere"}));
+    scene.reader.expect_refusal(&call, body);
+    let config = json!({"name": "ANSWERS", "subjects": ["$MQTT.JSA.>"], "no_ack": true});
+    scene.reader.expect_success("STREAM.CREATE.ANSWERS", config);
+    let (call, body) = consumer("ANSWERS", "spy", json!({}));
+    scene.reader.expect_refusal(&call, body);
+    scene
+        .reader
+        .expect_success("STREAM.DELETE.ANSWERS", Value::Null);
+}
+
+/// The reader's streams are the receivers of the owner's consumer. One would rename the messages.
+fn captured_deliveries(scene: &mut Scene) {
+    let rule = json!({"src": ">", "dest": "loot.new.>"});
+    let config = json!({"name": "TRAP", "subjects": ["trap"], "republish": rule});
+    scene.reader.expect_success("STREAM.CREATE.TRAP", config);
+    scene.reader.expect_success(
+        "STREAM.CREATE.NET",
+        json!({"name": "NET", "subjects": ["net"]}),
+    );
+    scene.reader.raw.subscribe("loot.>", 2);
+    scene.sync();
+    for (stream, subject) in [("TRAP", "trap"), ("NET", "net")] {
+        let (call, body) = consumer("S", stream, json!({"deliver_subject": subject}));
+        scene.owner.expect_success(&call, body);
+    }
+    wait_until(TIMEOUT, "the deliveries", || {
+        shows(
+            &scene.owner.call("CONSUMER.INFO.S.TRAP", Value::Null),
+            r#""num_pending":0"#,
+        ) && shows(
+            &scene.owner.call("STREAM.MSG.GET.NET", json!({"seq": 2})),
+            OPEN,
+        )
+    });
+    scene.owner.send("trap", "", "", OPEN);
+    assert_eq!(scene.reader.expect_only_open().subject, "loot.new.trap");
+    scene
+        .reader
+        .expect_refusal("STREAM.MSG.GET.NET", json!({"seq": 1}));
+}
+
+/// Expects that the next packet is a PUBLISH with the allowed message.
+fn expect_open_packet(display: &mut RawClient) {
+    let (first, body) = next_packet(display);
+    assert!(body.ends_with(OPEN.as_bytes()), "{}", body.escape_ascii());
+    if first & QOS_1 != 0 {
+        let id = body[..body.len() - OPEN.len()].last_chunk().unwrap();
+        display.send(ack(PUBACK, u16::from_be_bytes(*id)));
+    }
+}
+
+fn to_device(scene: &mut Scene, qos: u8) {
+    let (mut sensor, mut display) = (scene.sensor(), scene.display("display"));
+    subscribe(&mut display, "hall/+", qos, qos);
+    scene.sync();
+    for (topic, payload) in [("hall/secret", SECRET), ("hall/open", OPEN)] {
+        match qos {
+            0 => sensor.send(publish(topic, payload)),
+            _ => store(&mut sensor, QOS_1, topic, payload),
+        }
+    }
+    expect_open_packet(&mut display);
+}
+
+fn retained(scene: &mut Scene) {
+    let (mut sensor, mut display) = (scene.sensor(), scene.display("late"));
+    scene.sync();
+    store(&mut sensor, QOS_1 | RETAINED, "kept/secret", SECRET);
+    store(&mut sensor, QOS_1 | RETAINED, "kept/open", OPEN);
+    let mut near = Client::new(scene.near(), "owner", "$JS.API");
+    scene.sync();
+    wait_until(TIMEOUT, "the retained copy", || {
+        let get = json!({"last_by_subj": "$MQTT.rmsgs.kept.open"});
+        shows(&near.call("STREAM.MSG.GET.$MQTT_rmsgs", get), OPEN)
+    });
+    subscribe(&mut display, "kept/+", 0, 0);
+    expect_open_packet(&mut display);
+}
+
+fn schedule(scene: &mut Scene) {
+    for source in ["secret", "open"] {
+        let fields = format!(
+            "Nats-Schedule: @at 2000-01-01T00:00:00Z\r\nNats-Schedule-Source: s.{source}\r\nNats-Schedule-Target: s.from-{source}\r\n"
+        );
+        scene
+            .reader
+            .send(&format!("s.for-{source}"), "", &fields, "");
+    }
+    let mut get = |subject| {
+        scene
+            .owner
+            .call("STREAM.MSG.GET.S", json!({"last_by_subj": subject}))
+    };
+    wait_until(TIMEOUT, "the run", || shows(&get("s.from-open"), OPEN));
+    for subject in ["s.for-secret", "s.from-secret"] {
+        assert!(shows(&get(subject), "no message found"));
+    }
+}
