@@ -25,7 +25,7 @@ SUITES = "../shared"
 # Each driver runs once, one of them with a single shard.
 BOTH = ("--driver uring --cores 4", "--driver epoll --cores 1")
 # The last released commit. Its clusters must be able to upgrade member by member.
-RELEASED = "76a216fd"
+RELEASED = "0bec63f5"
 # Commands that end a job unless the machine can give a server a network with a filter, and a disk of its own.
 NEEDS_ROOT = f"""
     truncate -s 8M {LOGS}/probe.img
@@ -134,11 +134,12 @@ JOBS = [
         for origin in ${{NATS_DEBIAN:-}} ${{NATS_2_12:-}} nats-server {SERVER}; do
             python3 -B scripts/restored-origins {SERVER} "$origin"
         done""", ("release", "tools")),
-    Job("released-volumes", WAITS, f"python3 -B {SUITES}/released/cluster_store.py {SERVER}", ("release",),
-        only_with=f"{SUITES}/released/cluster_store.py"),
+    Job("released-volumes", WAITS, f"""
+        python3 -B {SUITES}/released/cluster_store.py {SERVER}
+        python3 -B {SUITES}/released/devices_store.py {SERVER}""", ("release",),
+        only_with=f"{SUITES}/released/devices_store.py"),
     Job("rolling-upgrade", WAITS, f"""
-        CARGO_PROFILE_RELEASE_DEBUG=false \\
-            cargo install --locked --git "file://$PWD" --rev {RELEASED} --root target/{RELEASED} gnatsd
+        cargo install --locked --git "file://$PWD" --rev {RELEASED} --root target/{RELEASED} gnatsd
         python3 -B {SUITES}/released/rolling.py "$PWD/target/{RELEASED}/bin/gnatsd" {SERVER}""", ("release",), PLACES,
         only_with=f"{SUITES}/released/rolling.py", only_by_name=True, seconds_max=3600),
     suite("replicas", *(f"scenarios/cluster/run.py --jobs 12 -- {extra}" for extra in BOTH)),
@@ -151,6 +152,9 @@ JOBS = [
         f"for script in $(ls {SUITES}/review/parity7/*.py | grep -Ev '/(lib|ocsp_peer|resolver_cache).py'); do "
         f'python3 -B "$script" {SERVER} {extra}; done' for extra in BOTH),
         ("release", "tools"), only_with=f"{SUITES}/review/parity7/lib.py"),
+    Job("walls", WAITS, "source target/tools/peers\n" + "\n".join(
+        f"python3 -B {SUITES}/review/groups.py walls {SERVER} {extra}" for extra in BOTH),
+        ("release", "tools"), only_with=f"{SUITES}/review/groups.py"),
     suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
           before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
     script("failover", "failover"),
