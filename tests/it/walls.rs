@@ -3,6 +3,7 @@
 //! [`ways`] has the table of the ways, and [`scene`] the rules and the places. Each way runs for a
 //! denied subject and for an allowed one, so that it cannot pass by not working.
 
+mod accounts;
 mod copies;
 mod scene;
 mod ways;

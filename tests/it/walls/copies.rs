@@ -94,32 +94,3 @@ fn device_whose_session_is_at_the_hub_skips_the_topics_that_its_leaf_denies() {
     store(&mut sensor, QOS_1, "hall/b", OPEN);
     receive(&mut display, QOS_1, "hall/b harmless");
 }
-
-#[test]
-fn deny_holds_for_an_api_that_only_the_hub_imports_under_a_prefix() {
-    let accounts = "jetstream { store_dir: '@DIR@/store' }, accounts {
-        DATA { jetstream: enabled, users: [{user: owner, password: p}], exports: [{service: '$JS.API.>', response_type: stream}] }
-        APP { users: [{user: edge, password: p}], imports: [{service: {account: DATA, subject: '$JS.API.>'}, to: 'data.>'}] }
-    }";
-    let hub = start(hub_conf("", accounts));
-    let edge = start(format!(
-        "authorization {{ users: [{{user: reader, password: p, permissions: {{subscribe: {{deny: s.secret}}}}}}] }}
-        leafnodes {{ remotes: [{{url: '{}'}}] }}",
-        url("nats://edge:p@", &hub)
-    ));
-    let mut owner = Client::new(&hub, "owner", "$JS.API");
-    owner.expect_success(
-        "STREAM.CREATE.S",
-        json!({"name": "S", "subjects": ["s.*"], "allow_direct": true}),
-    );
-    owner.ask("s.secret", SECRET);
-    owner.ask("s.open", OPEN);
-    let mut reader = Client::new(&edge, "reader", "data");
-    expect_path(&mut reader.raw, &mut Client::new(&hub, "edge", "").raw);
-    for call in ["STREAM.MSG.GET.S", "DIRECT.GET.S"] {
-        wait_until(TIMEOUT, "the import", || {
-            shows(&reader.call(call, json!({"seq": 2})), OPEN)
-        });
-        reader.expect_refusal(call, json!({"seq": 1}));
-    }
-}

@@ -1,6 +1,6 @@
 //! The table of all ways by which a message reaches a client.
 
-use gnatsd_support::{RawClient, TIMEOUT, wait_until};
+use gnatsd_support::{Message, RawClient, TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
 use super::scene::{Client, OPEN, SECRET, Scene, is_refusal, shows};
@@ -64,6 +64,8 @@ pub(super) const WAYS: &[Way] = &[
         own_pull_consumer,
     ),
     way("an own push consumer", &[], own_push_consumer),
+    way("a push consumer for another user", &[], push_to_other),
+    way("the consumers in a backup", &[], restored_consumers),
     way(
         "the pull consumer of another user",
         &[],
@@ -169,6 +171,86 @@ fn own_push_consumer(scene: &mut Scene) {
     create_own(scene, "pushed", json!({"deliver_subject": "to.reader"}));
     scene.reader.raw.subscribe("to.reader", 2);
     scene.reader.expect_only_open();
+}
+
+/// The reader has chosen the receiver, and the stream gets the denied subject only afterwards.
+fn push_to_other(scene: &mut Scene) {
+    let stream = |subject| json!({"name": "L", "subjects": [subject]});
+    scene
+        .owner
+        .expect_success("STREAM.CREATE.L", stream("l.open"));
+    scene.sync();
+    let (call, body) = consumer("L", "other", json!({"deliver_subject": "to.other"}));
+    scene.reader.expect_success(&call, body);
+    scene.owner.expect_success("STREAM.UPDATE.L", stream("l.*"));
+    expect_only_open_pushed(scene, "l");
+}
+
+/// The owner publishes below `start`, and gets only the allowed message on `to.other`.
+fn expect_only_open_pushed(scene: &mut Scene, start: &str) {
+    scene.sync();
+    for (end, payload) in [("secret", SECRET), ("open", OPEN)] {
+        assert!(shows(
+            &scene.owner.ask(&format!("{start}.{end}"), payload),
+            "seq"
+        ));
+    }
+    let mut receiver = Client::new(scene.far(), "owner", "");
+    receiver.raw.subscribe("to.other", 2);
+    let delivery = receiver.expect_only_open();
+    assert_eq!(delivery.subject, format!("{start}.open"));
+}
+
+/// Lets the reader restore an empty stream whose consumer has `config`. Returns the last answer.
+fn restore_with(scene: &mut Scene, name: &str, config: Value) -> Message {
+    let consent = json!({"gnatsd.dead_letters_from": name});
+    let letters = json!({"name": "LETTERS", "subjects": ["letters"], "metadata": consent});
+    let stream = json!({"name": name, "subjects": [format!("{name}.*")]});
+    let owner = &mut scene.owner;
+    owner.expect_success("STREAM.CREATE.LETTERS", letters);
+    owner.expect_success(&format!("STREAM.CREATE.{name}"), stream.clone());
+    let (call, body) = consumer(name, "saved", config);
+    owner.expect_success(&call, body);
+    let request = json!({"deliver_subject": format!("archive.{name}")});
+    owner.expect_success(&format!("STREAM.SNAPSHOT.{name}"), request);
+    owner.raw.subscribe(&format!("archive.{name}"), 2);
+    let mut archive = Vec::new();
+    loop {
+        let chunk = owner.raw.message();
+        if chunk.payload.is_empty() {
+            break;
+        }
+        archive.extend(chunk.payload);
+        owner.send(&chunk.reply.unwrap(), "", "", "");
+    }
+    scene.renew_clients();
+    for stream in [name, "LETTERS"] {
+        (scene.owner).expect_success(&format!("STREAM.DELETE.{stream}"), Value::Null);
+    }
+    let call = format!("STREAM.RESTORE.{name}");
+    let invitation = scene
+        .reader
+        .expect_success(&call, json!({"config": stream}));
+    let subject = invitation["deliver_subject"].as_str().unwrap();
+    scene.sync();
+    let reader = &mut scene.reader;
+    let line = format!("PUB {subject} {} {}\r\n", reader.inbox, archive.len());
+    reader
+        .raw
+        .send([line.as_bytes(), &archive, b"\r\n"].concat());
+    reader.raw.message();
+    reader.ask(subject, "")
+}
+
+fn restored_consumers(scene: &mut Scene) {
+    let config = json!({"metadata": {"gnatsd.dead_letter": "letters"}});
+    assert!(shows(
+        &restore_with(scene, "dying", config),
+        "permissions violation"
+    ));
+    let config = json!({"deliver_subject": "to.other"});
+    assert!(!shows(&restore_with(scene, "pushing", config), "error"));
+    expect_only_open_pushed(scene, "pushing");
 }
 
 /// The denied message stays for the owner, and costs it no delivery. The reader's pull goes on.

@@ -86,7 +86,7 @@ type Tokens<'a> = std::iter::Copied<std::slice::Iter<'a, &'a [u8]>>;
 
 /// Patterns, each with a blank before it. Any client can send megabytes of them, so they are not
 /// compiled, and each question is charged.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct List(Vec<u8>);
 
 impl List {
@@ -111,9 +111,17 @@ impl List {
     /// Returns whether `is_related` holds for a pattern and the tokens of `subject`. That is split
     /// only once, so that the cost is the sum of both lengths and not their product.
     fn any(&self, subject: &[u8], is_related: impl Fn(&[u8], Tokens<'_>) -> bool) -> bool {
-        let given = Vec::from_iter(tokens(subject).filter(|_| !self.0.is_empty()));
-        self.patterns()
-            .any(|it| is_related(it, given.iter().copied()))
+        let mut given = Vec::new();
+        let may_be_related = |own: &&[u8]| match [own.first(), subject.first()] {
+            [Some(b'*' | b'>'), _] | [_, Some(b'*' | b'>')] => true,
+            [own, other] => own == other,
+        };
+        self.patterns().filter(may_be_related).any(|it| {
+            if given.is_empty() {
+                given.extend(tokens(subject));
+            }
+            is_related(it, given.iter().copied())
+        })
     }
 
     fn has(&self, subject: &[u8]) -> bool {
@@ -137,7 +145,7 @@ impl List {
 }
 
 /// The subjects that a requester is denied.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Denials {
     subscribe: List,
     publish: List,
@@ -166,6 +174,28 @@ impl Denials {
             denials.subscribe.push(b">");
         }
         (denials.memory_bytes() > 0).then_some(denials)
+    }
+
+    /// Works like [`of`](Self::of) for a requester whose lists are unknown, and can have any
+    /// subject. The delivery to an inbox is checked at its receiver.
+    pub(crate) fn of_unknown(power: Power, reply: &[u8]) -> Option<Self> {
+        let all = || List(b" >".into());
+        (power != Power::Pulls || !is_inbox(reply)).then(|| Denials {
+            subscribe: all(),
+            publish: all(),
+        })
+    }
+
+    /// Returns the denials that have only these [subscribe patterns](Self::subscribe_patterns).
+    pub fn withholding(patterns: &str) -> Self {
+        let mut denials = Denials::default();
+        denials.subscribe.push(patterns.as_bytes());
+        denials
+    }
+
+    /// Returns the patterns whose messages the requester must not get. Blanks separate them.
+    pub fn subscribe_patterns(&self) -> String {
+        String::from_utf8_lossy(self.subscribe.0.trim_ascii_start()).into()
     }
 
     /// Returns `headers` with the fields for these subjects.

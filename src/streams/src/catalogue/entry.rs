@@ -76,6 +76,9 @@ pub(crate) struct RestoreCall {
     pub(crate) subject: String,
     pub(crate) reply: String,
     pub(crate) client: String,
+    /// Headers with the subjects that the client is denied, or an empty string.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) denials: String,
     /// The announced size of the messages.
     pub(crate) bytes: u64,
 }

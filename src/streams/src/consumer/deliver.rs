@@ -280,6 +280,10 @@ impl Consumer {
         outlet.reveal(record.sequence, context);
         let start = outlet.buffer().len();
         match &mut self.mode {
+            // The message counts as delivered, like one that the list of its receiver denies.
+            Mode::Push(_)
+                if (self.withheld.as_mut())
+                    .is_some_and(|it| it.refuses(&record, &config.name, context)) => {}
             Mode::Push(push) => {
                 Message {
                     subject: config.deliver_subject.as_bytes(),
@@ -319,7 +323,7 @@ impl Consumer {
             self.replayed = Some((now, record.time));
         }
         self.delivered_at = now;
-        self.outlet.buffer().len() - start
+        (self.outlet.buffer().len() - start).max(1)
     }
 
     #[inline]

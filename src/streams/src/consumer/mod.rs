@@ -10,6 +10,7 @@
 //! | `missing.rs` | its lost messages |
 //! | `deaths.rs`, `dead_letters.rs` | its dead messages, and sending their copies |
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
+//! | `withheld.rs` | the messages that it must not push |
 
 mod acks;
 mod board;
@@ -27,6 +28,7 @@ mod push;
 mod storing;
 mod table;
 mod timer;
+mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -44,6 +46,7 @@ use self::push::Push;
 use self::storing::Storing;
 pub(crate) use self::table::{Consumers, Need};
 pub(crate) use self::timer::Duty;
+use self::withheld::Withheld;
 use gnatsd_core::link::denials::Denials;
 
 use crate::api::{
@@ -84,6 +87,7 @@ pub(crate) struct Consumer {
     cursor: Cursor,
     acks: AckState,
     mode: Mode,
+    withheld: Option<Box<Withheld>>,
     outlet: Outlet,
     sender: Sender,
     /// Whether a message may have been removed ahead of the cursor since the last deliveries.
@@ -148,6 +152,7 @@ impl Consumer {
             } else {
                 Mode::Pull(Box::default())
             },
+            withheld: Withheld::of(config),
             outlet: Outlet::default(),
             sender: Sender::default(),
             may_skip: true,
@@ -264,6 +269,7 @@ impl Consumer {
     fn revert_to(&mut self, stored: Self) {
         self.definition = stored.definition;
         self.definition_bytes = stored.definition_bytes;
+        self.withheld = stored.withheld;
         self.cursor = stored.cursor;
         self.acks = stored.acks;
         self.is_overtaken = true;
@@ -333,6 +339,7 @@ impl Consumer {
             self.purged = 0..0;
         }
         self.definition_bytes = Self::definition_bytes(&config);
+        self.withheld = Withheld::of(&config);
         let old = std::mem::replace(&mut Rc::make_mut(&mut self.definition).config, config);
         let new = &self.definition.config;
         self.outlet.configure(new);

@@ -8,6 +8,8 @@ use std::cell::Cell;
 use std::io;
 use std::rc::{Rc, Weak};
 
+use gnatsd_core::link::denials::Denials;
+
 use super::catalogue_replica::CatalogueReplica;
 use super::stop;
 use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
@@ -467,6 +469,7 @@ impl Held {
             subject: call.subject.into(),
             reply: call.reply.into(),
             client: call.client.into(),
+            denials: Denials::parse(call.denials.as_bytes()).map(Rc::new),
             ..Caller::default()
         };
         self.state = State::Running(local.spawn(

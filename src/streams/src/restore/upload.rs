@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
+use gnatsd_core::link::denials::Denials;
 use serde_json::{Value, json};
 
 use crate::api::source_keys::CutKeys;
@@ -49,6 +50,8 @@ pub(crate) struct Restore {
     address: Address,
     /// The header `Nats-Request-Info` of the request, for the advisories.
     client: Vec<u8>,
+    /// The subjects that the client is denied.
+    denials: Option<Rc<Denials>>,
     started: Nanos,
     upload: Upload,
     /// The bytes of the archive, which count as used by the server and by the account.
@@ -76,6 +79,7 @@ impl Restore {
                 id: 0,
             },
             client: caller.client.clone(),
+            denials: caller.denials.clone(),
             started: runtime.now(),
             upload: Upload::new(runtime.random()),
             received: account.used_shares(config),
@@ -207,6 +211,7 @@ impl Restore {
         let upload = self.upload.clone();
         let room = self.room();
         let tiers = self.account.tiers().for_consumers(&definition.config);
+        let denials = self.denials.as_deref().cloned();
         let directory = (self.config.storage == Storage::File).then(|| {
             Directory::new(
                 self.account.name(),
@@ -217,7 +222,8 @@ impl Restore {
             )
         });
         let job = runtime.spawn(move |disk| {
-            let unpacked = upload.unpack(disk, directory.as_ref(), &definition, room, tiers)?;
+            let rules = (tiers, denials.as_ref());
+            let unpacked = upload.unpack(disk, directory.as_ref(), &definition, room, rules)?;
             upload.remove(disk);
             let files = directory.map(|directory| {
                 let found = files::open(disk, &directory, Trust::AsTheyAre);

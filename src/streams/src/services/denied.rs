@@ -2,9 +2,11 @@
 //!
 //! Such a definition works on after its request, so it is judged by the subjects that it can ever
 //! have. While a message keeps its subject, each later reader is checked, too. A definition that
-//! renames messages has no such second check, and relies on no other definition.
+//! renames messages has no such second check, and relies on no other definition. Neither has a push
+//! consumer whose receiver is in another account, so it keeps the deny list.
 
 use gnatsd_core::accounts::intersection;
+use gnatsd_core::link::dead_letter::WILL_KEY;
 use gnatsd_core::link::denials::Denials;
 
 use super::Account;
@@ -16,6 +18,9 @@ use crate::api::{
 const STEPS_MAX: usize = 500_000;
 /// Most streams in a chain of copies whose subjects are looked up.
 const DEPTH_MAX: usize = 16;
+
+const WRITES: &str = "the stream would write to";
+const TOO_WIDE: &str = "the consumer needs a narrower filter than";
 
 /// What a definition does with its messages. That decides what is assumed about their origins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -203,11 +208,7 @@ fn refusal(what: &str, pattern: &[u8], direction: &str) -> ApiError {
 /// Checks that the requester may have a stream send its messages to `subject`.
 pub(crate) fn check_target(denials: &Denials, subject: &str) -> Result<(), ApiError> {
     match denials.forbids_deliveries(subject.as_bytes()) {
-        true => Err(refusal(
-            "the stream would write to",
-            subject.as_bytes(),
-            "publish",
-        )),
+        true => Err(refusal(WRITES, subject.as_bytes(), "publish")),
         false => Ok(()),
     }
 }
@@ -223,13 +224,7 @@ pub(crate) fn check_consumer(
     consumer: &ConsumerConfig,
 ) -> Checked {
     let mut search = Search::new(account, denials, Treatment::Keeps);
-    let all = [String::new()];
-    let filters = Some(consumer.filters()).filter(|it| !it.is_empty());
-    let mut filters = filters
-        .unwrap_or(&all)
-        .iter()
-        .map(|it| rule(it, "").0.as_bytes());
-    let found = filters.try_for_each(|filter| {
+    let found = filters_of(consumer).try_for_each(|filter| {
         search.stored(stream, filter, 0)?;
         // A dead letter has another subject, and the stream can get any subject later.
         match consumer.dead_letter_subject().is_some() && denials.withholds_ordinary(filter) {
@@ -237,11 +232,46 @@ pub(crate) fn check_consumer(
             false => Ok(()),
         }
     });
-    search.conclude(
-        found,
-        "the consumer needs a narrower filter than",
-        "subscribe",
-    )
+    search.conclude(found, TOO_WIDE, "subscribe")
+}
+
+fn filters_of(consumer: &ConsumerConfig) -> impl Iterator<Item = &[u8]> {
+    let all = consumer.filters().is_empty().then_some("");
+    let filters = consumer.filters().iter().map(String::as_str).chain(all);
+    filters.map(|it| if it.is_empty() { ">" } else { it }.as_bytes())
+}
+
+/// Lets a push consumer withhold the denied subjects that its stream may get later.
+pub(crate) fn restrict_consumer(denials: &Denials, consumer: &mut ConsumerConfig) {
+    if consumer.is_push() && filters_of(consumer).any(|it| denials.withholds_some(it)) {
+        consumer.deny(&denials.subscribe_patterns());
+    }
+}
+
+/// Checks and restricts a consumer in a backup of `stream`, which the requester can have written.
+pub(crate) fn admit_restored(
+    denials: &Denials,
+    stream: &StreamConfig,
+    consumer: &mut ConsumerConfig,
+) -> Result<(), ApiError> {
+    check_target(denials, &consumer.deliver_subject)?;
+    let will = consumer.metadata.get(WILL_KEY).map(String::as_str);
+    let mut written = consumer.dead_letter_subject().into_iter().chain(will);
+    if let Some(subject) = written.find(|it| denials.forbids_publishing(it.as_bytes())) {
+        return Err(refusal(WRITES, subject.as_bytes(), "publish"));
+    }
+    if consumer.dead_letter_subject().is_some() {
+        let mut subjects = stream.subjects.iter();
+        let takes_denied = subjects.any(|it| denials.withholds_some(it.as_bytes()));
+        let is_wide = |it: &&[u8]| {
+            denials.withholds_ordinary(it) || takes_denied && denials.withholds_some(it)
+        };
+        if let Some(filter) = filters_of(consumer).find(is_wide) {
+            return Err(refusal(TOO_WIDE, filter, "subscribe"));
+        }
+    }
+    restrict_consumer(denials, consumer);
+    Ok(())
 }
 
 /// Checks that a request defines no stream that copies, renames or writes a denied subject.
@@ -275,7 +305,7 @@ pub(crate) fn check_stream(account: &Account, denials: &Denials, request: &Reque
     });
     let forbidden = forbidden.and_then(|()| new.origins().try_for_each(|it| search.asked(it)));
     if forbidden.is_err() {
-        return search.conclude(forbidden, "the stream would write to", "publish");
+        return search.conclude(forbidden, WRITES, "publish");
     }
     let taken = search.taken(new);
     search.conclude(

@@ -50,7 +50,7 @@ pub(super) async fn answer(
     committer: &mut Committer,
     sources: &Sources,
 ) -> Result<Reply, Failure> {
-    let call = match request {
+    let mut call = match request {
         Request::Stream(_, call) => call,
         Request::StreamCreate(request) => {
             let differs = request.config != **contents.config();
@@ -62,7 +62,7 @@ pub(super) async fn answer(
         _ => return Err(ApiError::BAD_REQUEST.into()),
     };
     if let Some(denials) = &caller.denials {
-        Box::pin(denied::check_call(denials, &call, account, contents)).await?;
+        Box::pin(denied::check_call(denials, &mut call, account, contents)).await?;
     }
     let mut consumers = ConsumerCalls {
         account,

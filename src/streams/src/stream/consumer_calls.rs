@@ -237,7 +237,11 @@ impl ConsumerCalls<'_> {
     ) -> Result<ConsumerInfo, Failure> {
         let old = self.info(id).await;
         config.set_pause(old.config.pause_until);
-        if may_repeat && config == *self.consumer(id).config() {
+        if may_repeat && config.for_response() == old.config {
+            // The rights of the last requester apply, so that a lifted deny ends without a change.
+            if config.denied_patterns() != self.consumer(id).config().denied_patterns() {
+                self.update(id, config).await?;
+            }
             return Ok(old);
         }
         refuse_if(action == Action::Create, ApiError::CONSUMER_EXISTS)?;

@@ -8,15 +8,15 @@ use crate::contents::Contents;
 use crate::services::{Account, denied};
 use crate::subjects::Filter;
 
-/// Checks that a call starts no consumer that has a denied message, now or later.
+/// Checks that a call starts no consumer that has a denied message, and restricts a new one.
 pub(super) async fn check_call(
     denials: &Denials,
-    call: &StreamCall,
+    call: &mut StreamCall,
     account: &Account,
     contents: &mut Contents,
 ) -> Result<(), ApiError> {
     let consumers = contents.consumers();
-    let config = match call {
+    let config = match &*call {
         StreamCall::ConsumerCreate(request) => Some(&request.config),
         // A mirror or source whose deliveries are withheld learns the reason here.
         StreamCall::Consumer(name, ConsumerCall::Reset(..)) => {
@@ -41,6 +41,9 @@ pub(super) async fn check_call(
     verdict?;
     let filters = config.filters().iter();
     let filter = Filter::new(filters.filter(|it| api::is_valid_pattern(it)));
+    if let StreamCall::ConsumerCreate(request) = call {
+        denied::restrict_consumer(denials, &mut request.config);
+    }
     check_stored(denials, &filter, contents).await
 }
 

@@ -16,7 +16,7 @@ use crate::quote::Quoted;
 /// Most pairs of a connection and a reason that are remembered.
 const REMEMBERED_MAX: usize = 16;
 /// Shortest time between two log lines about one connection.
-const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Connections {
     /// Records that `count` messages are dropped. Their `subject` is empty if it does not matter.

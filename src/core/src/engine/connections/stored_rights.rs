@@ -4,7 +4,9 @@
 //! receiver. A request takes the [deny lists](crate::link::denials) to its stream, and a schedule
 //! keeps only subjects that its publisher may use.
 
+use super::drops::WARNING_INTERVAL;
 use super::{Connection, Connections};
+use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
 use crate::interest::{ConnKey, Sub};
@@ -15,6 +17,7 @@ use crate::proto::Publish;
 use crate::proto::route::split_stream_reply;
 use crate::proto::schedule::{Use, may_name_subjects};
 use crate::proto::server_headers::without_foreign_schedule;
+use crate::quote::Quoted;
 
 impl Connection {
     /// Returns whether the deny list keeps a stored message from `sub`.
@@ -66,6 +69,56 @@ impl Connections {
     ) -> Option<Vec<u8>> {
         (self[key].restricts_headers(subject, publish))
             .then(|| self.restrict(cx, key, subject, publish))?
+    }
+
+    /// Works like [`restricted_headers`](Self::restricted_headers) for any connection, also that of
+    /// a leaf. `publish` has the subject with which it has arrived.
+    #[inline]
+    pub(crate) fn translated_headers(
+        &mut self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        publish: &Publish<'_>,
+    ) -> Option<Vec<u8>> {
+        let headers = self.restricted_headers(cx, key, subject, publish);
+        match self[key].peer.is_leaf() {
+            true => self.restrict_alias(cx, key, subject, publish, headers),
+            false => headers,
+        }
+    }
+
+    /// Denies everything to a request that only this server can tell from an ordinary message. The
+    /// server of its client has then added no deny lists. A nats-server never adds them.
+    #[inline(never)]
+    fn restrict_alias(
+        &mut self,
+        cx: &mut Context,
+        key: ConnKey,
+        subject: &[u8],
+        publish: &Publish<'_>,
+        changed: Option<Vec<u8>>,
+    ) -> Option<Vec<u8>> {
+        let (headers, payload) = publish.body.split_at(publish.header_bytes().len());
+        let is_hidden = |power: &Power| Power::of(publish.subject, payload) != Some(*power);
+        let denials = (Power::of(subject, payload).filter(is_hidden))
+            .and_then(|power| Denials::of_unknown(power, publish.reply.unwrap_or_default()));
+        let wire = self.wires.get_mut(key).filter(|it| it.has_via);
+        let Some((denials, wire)) = denials.zip(wire) else {
+            return changed;
+        };
+        cx.quota
+            .charge(headers.len() * OPERATION_BYTE_WORK + payload.len());
+        if wire.next_warning <= cx.now {
+            wire.next_warning = cx.now + WARNING_INTERVAL;
+            let [old, new] = [publish.subject, subject].map(Quoted);
+            let text = format_args!(
+                "Requests on {old} get no stored messages, because their server cannot know that \
+                 its deny lists apply to them. Map them to {new} at that server"
+            );
+            cx.log.add(Level::Warn, &self[key].peer, text);
+        }
+        Some(denials.mark(changed.as_deref().unwrap_or(headers)))
     }
 
     #[inline(never)]

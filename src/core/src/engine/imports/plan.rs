@@ -503,7 +503,7 @@ impl Imports {
         let letters = subject
             .starts_with(CONSUMER_REQUESTS)
             .then(|| permitted_letters(parts, key, payload));
-        let marked = (parts.connections).restricted_headers(&mut parts.cx, key, subject, publish);
+        let marked = (parts.connections).translated_headers(&mut parts.cx, key, subject, publish);
         let headers = marked.as_deref().unwrap_or(headers);
         let is_imported = |_, it: &[u8]| hop.import.reaches(it);
         let within = (!headers.is_empty()).then(|| without_foreign_schedule(headers, is_imported));

@@ -185,9 +185,12 @@ impl<'a> Arrival<'a> {
             // Mappings and imports have got another copy.
             return match is_reserved_subject(routed.subject, self.is_system) {
                 true => Handled::Done(len),
-                false => self.with_restrictions(parts, &routed, op, |this, parts, routed, op| {
-                    this.handle_admitted(parts, edge, routed, (op, len))
-                }),
+                false => self.with_restrictions(
+                    parts,
+                    &routed,
+                    (routed.subject, op),
+                    |this, parts, routed, op| this.handle_admitted(parts, edge, routed, (op, len)),
+                ),
             };
         }
         let publish = routed.as_publish();
@@ -345,25 +348,25 @@ impl<'a> Arrival<'a> {
         let names_no_group =
             matches!(routed.recipients, Recipients::Interest { queues, .. } if queues.is_empty());
         let is_for_all_groups = names_no_group && subject != routed.subject;
-        let routed = &RoutedMessage { subject, ..*routed };
-        self.with_restrictions(parts, routed, op, |this, parts, routed, op| {
+        self.with_restrictions(parts, routed, (subject, op), |this, parts, routed, op| {
             this.deliver(parts, edge, routed, op, (is_for_all_groups, plan.trace))
         })?;
         Ok(true)
     }
 
-    /// Calls `deliver` with a message and its operation. The permissions of the connection can
-    /// first change its headers.
+    /// Calls `deliver` with a message that goes to `subject`, and with its operation. Permissions
+    /// can first change its headers.
     #[inline]
     fn with_restrictions<T>(
         &mut self,
         parts: &mut Parts,
         routed: &RoutedMessage<'_>,
-        op: &[u8],
+        (subject, op): (&[u8], &[u8]),
         deliver: impl FnOnce(&mut Self, &mut Parts, &RoutedMessage<'_>, &[u8]) -> T,
     ) -> T {
         let (key, publish) = (self.key, routed.as_publish());
-        match (parts.connections).restricted_headers(&mut parts.cx, key, routed.subject, &publish) {
+        let routed = &RoutedMessage { subject, ..*routed };
+        match (parts.connections).translated_headers(&mut parts.cx, key, subject, &publish) {
             Some(headers) => deliver(
                 self,
                 parts,

@@ -317,13 +317,19 @@ pub(super) async fn restore(
         .roster()
         .pulse(&entry.holders[0])
         .map_or(0, |it| it.profile.run);
-    let [subject, reply, client] = [&caller.subject, &caller.reply, &caller.client]
-        .map(|it| String::from_utf8_lossy(it).into_owned());
+    let marks = caller
+        .denials
+        .as_ref()
+        .map_or(Vec::new(), |it| it.mark(b""));
+    let [subject, reply, client, denials] =
+        [&caller.subject, &caller.reply, &caller.client, &marks]
+            .map(|it| String::from_utf8_lossy(it).into_owned());
     entry.restore = Some(Box::new(RestoreCall {
         run,
         subject,
         reply,
         client,
+        denials,
         bytes,
     }));
     desk.commit(*entry).await;

@@ -2,15 +2,17 @@
 
 use std::io::{self, ErrorKind};
 
+use gnatsd_core::link::denials::Denials;
+
 use super::archive;
-use crate::api::ApiError;
+use crate::api::{ApiError, StreamConfig};
 use crate::files::{Directory, ROOT, StreamDefinition};
 use crate::format::Salt;
 use crate::go_format::build::build;
 use crate::go_format::content::{CONSUMERS_BYTES_MAX, Content, Sink};
-use crate::go_format::input::ensure;
+use crate::go_format::input::{ensure, invalid};
 use crate::interface::Disk;
-use crate::services::ConsumerTiers;
+use crate::services::{ConsumerTiers, denied};
 
 /// Size from which a batch of messages for a stream in memory is full.
 const BATCH_BYTES: usize = 512 << 10;
@@ -62,12 +64,12 @@ impl Upload {
         directory: Option<&Directory>,
         definition: &StreamDefinition,
         mut room: u64,
-        tiers: ConsumerTiers,
+        (tiers, denials): (ConsumerTiers, Option<&Denials>),
     ) -> io::Result<Unpacked> {
         // The blocks in a tar archive also have removed messages.
         let plain_max = room.saturating_mul(4).saturating_add(CONSUMERS_BYTES_MAX);
         let mut read = |sink: Sink| {
-            let content = archive::read(
+            let mut content = archive::read(
                 disk,
                 &self.path(),
                 &definition.config,
@@ -89,6 +91,9 @@ impl Upload {
                 tiers.admit(content.limited_consumers()),
                 &ApiError::MAX_CONSUMERS.description,
             )?;
+            if let Some(denials) = denials {
+                admit_consumers(denials, &definition.config, &mut content)?;
+            }
             Ok(content)
         };
         let mut batches = Vec::new();
@@ -106,4 +111,25 @@ impl Upload {
         batches.push(batch);
         Ok(Unpacked { batches, content })
     }
+}
+
+/// Applies the deny lists of the requester to the consumers, before a file has them.
+fn admit_consumers(
+    denials: &Denials,
+    stream: &StreamConfig,
+    content: &mut Content,
+) -> io::Result<()> {
+    let mut compared_bytes = 0;
+    for (name, saved) in &mut content.consumers {
+        let config = &mut saved.definition.config;
+        let patterns = 1 + config.filters().len() + stream.subjects.len();
+        compared_bytes += (patterns * denials.memory_bytes()) as u64;
+        ensure(
+            compared_bytes <= CONSUMERS_BYTES_MAX,
+            "there are too many subjects to compare with the deny list",
+        )?;
+        denied::admit_restored(denials, stream, config)
+            .map_err(|error| invalid(format!("consumer {name:?}: {}", error.description)))?;
+    }
+    Ok(())
 }
