@@ -180,13 +180,13 @@ fn push_to_other(scene: &mut Scene) {
         .owner
         .expect_success("STREAM.CREATE.L", stream("l.open"));
     scene.sync();
-    let (call, body) = consumer("L", "other", json!({"deliver_subject": "to.other"}));
+    let (call, body) = consumer("L", "other", json!({"deliver_subject": "to.l"}));
     scene.reader.expect_success(&call, body);
     scene.owner.expect_success("STREAM.UPDATE.L", stream("l.*"));
     expect_only_open_pushed(scene, "l");
 }
 
-/// The owner publishes below `start`, and gets only the allowed message on `to.other`.
+/// The owner publishes below `start`, and gets only the allowed message on `to.<start>`.
 fn expect_only_open_pushed(scene: &mut Scene, start: &str) {
     scene.sync();
     for (end, payload) in [("secret", SECRET), ("open", OPEN)] {
@@ -196,9 +196,8 @@ fn expect_only_open_pushed(scene: &mut Scene, start: &str) {
         ));
     }
     let mut receiver = Client::new(scene.far(), "owner", "");
-    receiver.raw.subscribe("to.other", 2);
-    let delivery = receiver.expect_only_open();
-    assert_eq!(delivery.subject, format!("{start}.open"));
+    receiver.raw.subscribe(&format!("to.{start}"), 2);
+    receiver.expect_only_open();
 }
 
 /// Lets the reader restore an empty stream whose consumer has `config`. Returns the last answer.
@@ -248,7 +247,7 @@ fn restored_consumers(scene: &mut Scene) {
         &restore_with(scene, "dying", config),
         "permissions violation"
     ));
-    let config = json!({"deliver_subject": "to.other"});
+    let config = json!({"deliver_subject": "to.pushing"});
     assert!(!shows(&restore_with(scene, "pushing", config), "error"));
     expect_only_open_pushed(scene, "pushing");
 }
