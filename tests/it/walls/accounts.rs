@@ -87,56 +87,102 @@ fn get_that_only_the_hub_knows_as_one_is_refused() {
 }
 
 #[test]
-fn pull_that_only_the_hub_knows_as_one_delivers_to_inboxes() {
+fn pull_that_only_the_hub_knows_as_one_is_refused_and_takes_no_job() {
     let ([hub, _edge], mut reader) =
         start_pair(&importing(&[("CONSUMER.MSG.NEXT.S.jobs", "next")]), "");
-    let (call, body) = consumer("S", "jobs", json!({}));
-    Client::new(&hub, "owner", "$JS.API").expect_success(&call, body);
-    let inbox = reader.inbox.clone();
-    reader.send("next", &inbox, "", r#"{"batch":2}"#);
-    reader.expect_only_open();
-    Client::new(&hub, "owner", "").ask("s.secret", SECRET);
-    let mut receiver = Client::new(&hub, "edge", "");
-    receiver.raw.subscribe("elsewhere", 2);
-    receiver.raw.ping();
-    reader.send("next", "elsewhere", "", "");
-    assert!(is_refusal(&receiver.raw.message()));
+    let (call, body) = consumer("S", "jobs", json!({"max_deliver": 1}));
+    let mut owner = Client::new(&hub, "owner", "$JS.API");
+    owner.expect_success(&call, body);
+    assert!(is_refusal(&reader.ask("next", "")));
+    assert!(shows(
+        &owner.call("CONSUMER.MSG.NEXT.S.jobs", Value::Null),
+        SECRET
+    ));
 }
 
 #[test]
-fn push_consumer_takes_no_denied_message_to_another_account() {
-    let store = tempfile::tempdir().unwrap();
-    let conf = format!(
-        "jetstream {{ store_dir: {:?} }}, accounts {{
-            A {{ jetstream: enabled, users: [{{user: owner, password: p}}, {READER}],
-                imports: [{{service: {{account: B, subject: out}}}}] }}
-            B {{ users: [{{user: stranger, password: p}}], exports: [{{service: out}}] }}
-        }}",
-        store.path()
-    );
-    let mut server = start(conf.clone());
-    let mut reader = Client::new(&server, "reader", "$JS.API");
-    reader.expect_success(
-        "STREAM.CREATE.M",
-        json!({"name": "M", "mirror": {"name": "S"}}),
-    );
-    let (call, mut body) = consumer("M", "out", json!({"deliver_subject": "out"}));
-    body["config"]["ack_wait"] = 100_000_000.into();
+fn push_consumer_takes_no_denied_message_to_another_account_also_after_a_restart() {
+    // The second one looks like the consumer of a device.
+    for (stream, target) in [("M", "my.out"), ("$MQTT_x", "$MQTT.out")] {
+        let store = tempfile::tempdir().unwrap();
+        let conf = format!(
+            "jetstream {{ store_dir: {:?} }}, accounts {{
+                A {{ jetstream: enabled, users: [{{user: owner, password: p}}, {READER}], exports: [{{stream: '*.out'}}] }}
+                B {{ users: [{{user: stranger, password: p}}], imports: [{{stream: {{account: A, subject: '*.out'}}}}] }}
+            }}",
+            store.path()
+        );
+        let mut server = start(conf.clone());
+        let mut reader = Client::new(&server, "reader", "$JS.API");
+        let mirror = json!({"name": stream, "mirror": {"name": "S"}});
+        reader.expect_success(&format!("STREAM.CREATE.{stream}"), mirror);
+        let (call, body) = consumer(stream, "out", json!({"deliver_subject": target}));
+        let info = reader.expect_success(&call, body);
+        assert_eq!(info["config"]["metadata"]["_nats.denied"], Value::Null);
+        server.kill();
+        let server = start(conf);
+        let mut stranger = Client::new(&server, "stranger", "");
+        stranger.raw.subscribe(target, 2);
+        stranger.raw.ping();
+        let mut owner = Client::new(&server, "owner", "$JS.API");
+        fill(&mut owner);
+        server.wait_log("stops its consumer out at sequence 1", TIMEOUT);
+        owner.expect_success(&format!("STREAM.MSG.DELETE.{stream}"), json!({"seq": 1}));
+        stranger.expect_only_open();
+    }
+}
+
+/// Starts a server whose stream `S` has this `retention`, and so far only the allowed subject.
+fn start_narrow(retention: &str) -> (Server, [Client; 2]) {
+    let server = start(format!(
+        "jetstream {{ store_dir: '@DIR@/store' }}
+        authorization {{ users: [{{user: owner, password: p}}, {READER}] }}"
+    ));
+    let [mut owner, reader] = ["owner", "reader"].map(|it| Client::new(&server, it, "$JS.API"));
+    let config = json!({"name": "S", "subjects": ["s.open"], "retention": retention});
+    owner.expect_success("STREAM.CREATE.S", config);
+    (server, [owner, reader])
+}
+
+fn widen_and_fill(owner: &mut Client, retention: &str) {
+    let config = json!({"name": "S", "subjects": ["s.*"], "retention": retention});
+    owner.expect_success("STREAM.UPDATE.S", config);
+    owner.ask("s.secret", SECRET);
+    owner.ask("s.open", OPEN);
+}
+
+#[test]
+fn repeated_request_of_a_restricted_user_leaves_the_consumer_of_another_one_alone() {
+    let (server, [mut owner, mut reader]) = start_narrow("interest");
+    let (call, mut body) = consumer("S", "all", json!({"deliver_subject": "out"}));
     body["action"] = "create".into();
-    let info = reader.expect_success(&call, body.clone());
-    assert_eq!(info["config"]["metadata"]["_nats.denied"], Value::Null);
-    server.kill();
-    let server = start(conf);
-    let mut stranger = Client::new(&server, "stranger", "");
-    stranger.raw.subscribe("out", 2);
-    stranger.raw.ping();
-    let mut owner = Client::new(&server, "owner", "$JS.API");
-    fill(&mut owner);
-    stranger.expect_only_open();
-    server.wait_log("withholds messages from its consumer", TIMEOUT);
-    // The message is still pending when a user without the deny asks for the same consumer.
+    owner.expect_success(&call, body.clone());
+    reader.expect_success(&call, body);
+    widen_and_fill(&mut owner, "interest");
+    let mut receiver = Client::new(&server, "owner", "");
+    receiver.raw.subscribe("out", 2);
+    assert!(shows(&receiver.raw.message(), SECRET));
+}
+
+#[test]
+fn mirror_says_why_its_named_consumer_withholds_a_job_and_loses_none() {
+    let (_server, [mut owner, mut reader]) = start_narrow("workqueue");
+    let config =
+        json!({"deliver_subject": "feed", "flow_control": true, "idle_heartbeat": 1_000_000_000});
+    let (call, mut body) = consumer("S", "f", config);
+    body["config"]["ack_policy"] = "flow_control".into();
+    reader.expect_success(&call, body.clone());
+    let origin = json!({"name": "S", "consumer": {"name": "f", "deliver_subject": "feed"}});
+    owner.expect_success("STREAM.CREATE.M", json!({"name": "M", "mirror": origin}));
+    widen_and_fill(&mut owner, "workqueue");
+    wait_until(TIMEOUT, "the error", || {
+        shows(
+            &owner.call("STREAM.INFO.M", Value::Null),
+            "permissions violation",
+        )
+    });
     owner.expect_success(&call, body);
-    wait_until(TIMEOUT, "the withheld message", || {
-        shows(&stranger.raw.message(), SECRET)
+    wait_until(TIMEOUT, "the withheld job", || {
+        shows(&owner.call("STREAM.MSG.GET.M", json!({"seq": 1})), SECRET)
     });
 }

@@ -183,21 +183,32 @@ fn push_to_other(scene: &mut Scene) {
     let (call, body) = consumer("L", "other", json!({"deliver_subject": "to.l"}));
     scene.reader.expect_success(&call, body);
     scene.owner.expect_success("STREAM.UPDATE.L", stream("l.*"));
-    expect_only_open_pushed(scene, "l");
+    expect_only_open_pushed(scene, "l", "L", "other");
 }
 
-/// The owner publishes below `start`, and gets only the allowed message on `to.<start>`.
-fn expect_only_open_pushed(scene: &mut Scene, start: &str) {
+/// The owner publishes below `start`, and gets only the allowed message on `to.<start>`. The
+/// consumer stops at the denied one, until the owner has updated it.
+fn expect_only_open_pushed(scene: &mut Scene, start: &str, stream: &str, name: &str) {
     scene.sync();
-    for (end, payload) in [("secret", SECRET), ("open", OPEN)] {
-        assert!(shows(
-            &scene.owner.ask(&format!("{start}.{end}"), payload),
-            "seq"
-        ));
+    let owner = &mut scene.owner;
+    for (end, payload) in [("open", OPEN), ("secret", SECRET)] {
+        assert!(shows(&owner.ask(&format!("{start}.{end}"), payload), "seq"));
     }
     let mut receiver = Client::new(scene.far(), "owner", "");
     receiver.raw.subscribe(&format!("to.{start}"), 2);
     receiver.expect_only_open();
+    let owner = &mut scene.owner;
+    let info = owner.expect_success(&format!("CONSUMER.INFO.{stream}.{name}"), Value::Null);
+    assert_eq!(info["num_pending"], 1);
+    let (call, body) = consumer(
+        stream,
+        name,
+        json!({"deliver_subject": format!("to.{start}")}),
+    );
+    owner.expect_success(&call, body);
+    wait_until(TIMEOUT, "the withheld message", || {
+        shows(&receiver.raw.message(), SECRET)
+    });
 }
 
 /// Lets the reader restore an empty stream whose consumer has `config`. Returns the last answer.
@@ -249,7 +260,7 @@ fn restored_consumers(scene: &mut Scene) {
     ));
     let config = json!({"deliver_subject": "to.pushing"});
     assert!(!shows(&restore_with(scene, "pushing", config), "error"));
-    expect_only_open_pushed(scene, "pushing");
+    expect_only_open_pushed(scene, "pushing", "pushing", "saved");
 }
 
 /// The denied message stays for the owner, and costs it no delivery. The reader's pull goes on.

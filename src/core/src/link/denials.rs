@@ -17,6 +17,8 @@ use crate::subject::{matches_tokens, overlaps_tokens, tokens};
 const SUBSCRIBE: &str = "Nats-Denied-Subscribe";
 /// Header with patterns to which the requester must not publish.
 const PUBLISH: &str = "Nats-Denied-Publish";
+/// Header of a request that must not pass for that of the session of a device.
+const SESSION: &str = "Nats-Denied-Session";
 
 /// Starts of the subjects on which servers talk. They are denied to many users, and overlap each
 /// pattern that begins with a wildcard.
@@ -76,6 +78,12 @@ pub(crate) fn denies_message(
 ) -> bool {
     let mut names = [subject].into_iter().chain(held_subject(subject, headers));
     names.any(|it| lists.denies_delivery(it, queue))
+}
+
+/// Returns whether a request with this `reply` subject comes from the session of a device. No
+/// client may use such a subject.
+pub(crate) fn is_from_session(reply: &[u8]) -> bool {
+    reply.starts_with(ANSWER_PREFIX.as_bytes())
 }
 
 fn is_inbox(subject: &[u8]) -> bool {
@@ -149,6 +157,8 @@ impl List {
 pub struct Denials {
     subscribe: List,
     publish: List,
+    /// Whether the request defines something, and comes from no session.
+    is_of_client: bool,
 }
 
 impl Denials {
@@ -168,6 +178,7 @@ impl Denials {
                     .iter()
                     .filter(|_| power == Power::Defines),
             ),
+            is_of_client: power == Power::Defines && !is_from_session(reply),
         };
         // The requester could have any payload of its own published there.
         if lists.denies_publishing(reply) && !is_inbox(reply) {
@@ -176,14 +187,14 @@ impl Denials {
         (denials.memory_bytes() > 0).then_some(denials)
     }
 
-    /// Works like [`of`](Self::of) for a requester whose lists are unknown, and can have any
-    /// subject. The delivery to an inbox is checked at its receiver.
-    pub(crate) fn of_unknown(power: Power, reply: &[u8]) -> Option<Self> {
-        let all = || List(b" >".into());
-        (power != Power::Pulls || !is_inbox(reply)).then(|| Denials {
-            subscribe: all(),
-            publish: all(),
-        })
+    /// Returns the denials of a requester whose lists are unknown, and can have any subject.
+    pub(crate) fn all() -> Self {
+        let [subscribe, publish] = [(); 2].map(|()| List(b" >".into()));
+        Denials {
+            subscribe,
+            publish,
+            is_of_client: true,
+        }
     }
 
     /// Returns the denials that have only these [subscribe patterns](Self::subscribe_patterns).
@@ -207,6 +218,9 @@ impl Denials {
                 out.extend([name.as_bytes(), b":", list, LINE_END].concat());
             }
         }
+        if self.is_of_client {
+            out.extend([SESSION.as_bytes(), b": true", LINE_END].concat());
+        }
         let rest = memchr::memchr(b'\n', headers).map(|end| &headers[end + 1..]);
         out.extend_from_slice(rest.filter(|it| !it.is_empty()).unwrap_or(LINE_END));
         out
@@ -226,6 +240,7 @@ impl Denials {
             } else if name == PUBLISH.as_bytes() {
                 denials.publish.push(value);
             }
+            denials.is_of_client |= name == SESSION.as_bytes();
         }
         (denials.memory_bytes() > 0).then_some(denials)
     }
@@ -238,6 +253,11 @@ impl Denials {
     /// Returns the work for one question, in units of about 10 ns.
     pub fn work(&self) -> usize {
         10 + self.memory_bytes() / 4
+    }
+
+    /// Returns whether a request for a consumer can come from the session of a device.
+    pub fn may_be_of_session(&self) -> bool {
+        !self.is_of_client
     }
 
     /// Returns whether the requester must not get some messages.

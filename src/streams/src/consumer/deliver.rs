@@ -191,7 +191,17 @@ impl Consumer {
             let Some(record) = store.try_read(&entry, reader)? else {
                 return Ok(Stop::Disk(entry.sequence));
             };
-            let written = self.send(record, deliveries, context, scratch);
+            let config = &self.definition.config;
+            let is_withheld = (self.withheld.as_mut())
+                .is_some_and(|it| it.refuses(&record, &config.name, context));
+            // Only a receiver that asks again at a gap loses nothing by it. All others wait for an
+            // update of the consumer, or for the removal of the message.
+            if is_withheld
+                && !(config.is_ordered() || config.feeds_copy() || config.is_named_feed())
+            {
+                return Ok(Stop::Until(context.now() + SECOND));
+            }
+            let written = self.send((record, is_withheld), deliveries, context, scratch);
             if written > 0 && self.config().ack_policy == AckPolicy::None {
                 context.note_done(entry.sequence);
             }
@@ -251,11 +261,12 @@ impl Consumer {
         Some(Stop::Waiting)
     }
 
-    /// Writes and counts a delivery. Returns its length, or 0 if the request cannot take it.
+    /// Writes and counts a delivery. Returns its length, or 0 if the request cannot take it. One
+    /// that `is_withheld` is only counted.
     #[inline]
     fn send(
         &mut self,
-        record: Record,
+        (record, is_withheld): (Record, bool),
         deliveries: u64,
         context: &mut Context,
         scratch: &mut Scratch,
@@ -280,10 +291,7 @@ impl Consumer {
         outlet.reveal(record.sequence, context);
         let start = outlet.buffer().len();
         match &mut self.mode {
-            // The message counts as delivered, like one that the list of its receiver denies.
-            Mode::Push(_)
-                if (self.withheld.as_mut())
-                    .is_some_and(|it| it.refuses(&record, &config.name, context)) => {}
+            Mode::Push(_) if is_withheld => {}
             Mode::Push(push) => {
                 Message {
                     subject: config.deliver_subject.as_bytes(),

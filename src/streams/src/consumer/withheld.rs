@@ -32,8 +32,8 @@ impl Withheld {
         let is_denied = self.denials.withholds(record.subject, record.headers);
         if is_denied && !std::mem::replace(&mut self.has_warned, true) {
             log::warn!(
-                "{} withholds messages from its consumer {}, such as sequence {}, because they are \
-                 denied to the user who has defined that. Update it as a user who may get them",
+                "{} stops its consumer {} at sequence {}, whose subject is denied to the user who has \
+                 defined it. Narrow its filter, or update it as a user who may get the message",
                 StreamName::new(context.account().name(), &context.stream().name),
                 Printable(name.as_bytes()),
                 record.sequence

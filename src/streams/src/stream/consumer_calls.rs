@@ -5,6 +5,7 @@ pub(super) mod timers;
 use gnatsd_core::quote::Printable;
 use serde_json::{Value, json};
 
+use super::denied::check_feed;
 use super::failure::{Failure, refuse_if};
 use super::sources::continuity;
 use crate::api::{
@@ -238,8 +239,9 @@ impl ConsumerCalls<'_> {
         let old = self.info(id).await;
         config.set_pause(old.config.pause_until);
         if may_repeat && config.for_response() == old.config {
-            // The rights of the last requester apply, so that a lifted deny ends without a change.
-            if config.denied_patterns() != self.consumer(id).config().denied_patterns() {
+            // A lifted deny ends without a change. The consumer of another user gains no list.
+            let denied = self.consumer(id).config().denied_patterns();
+            if denied.is_some() && denied != config.denied_patterns() {
                 self.update(id, config).await?;
             }
             return Ok(old);
@@ -593,6 +595,7 @@ impl ConsumerCalls<'_> {
     ) -> Result<(Value, String), Failure> {
         let floor = self.consumer(id).floor();
         if let Some(copy) = &mut copy {
+            check_feed(id, self.contents).await?;
             let config = self.consumer(id).config();
             copy.filter_subject.clone_from(&config.filter_subject);
             copy.filter_subjects.clone_from(&config.filter_subjects);

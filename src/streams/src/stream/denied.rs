@@ -4,6 +4,7 @@ use gnatsd_core::link::denials::Denials;
 
 use super::failure::refuse_if;
 use crate::api::{self, ApiError, ConsumerCall, StreamCall};
+use crate::consumer::ConsumerId;
 use crate::contents::Contents;
 use crate::services::{Account, denied};
 use crate::subjects::Filter;
@@ -31,7 +32,7 @@ pub(super) async fn check_call(
     denied::check_target(denials, target)?;
     // A session behind a leaf connection can have wide filters, and skips the denied topics.
     if contents.config().name.starts_with("$MQTT_")
-        && (target.is_empty() || target.starts_with("$MQTT."))
+        && (target.is_empty() || target.starts_with("$MQTT.") && denials.may_be_of_session())
         && config.dead_letter_subject().is_none()
     {
         return Ok(());
@@ -45,6 +46,17 @@ pub(super) async fn check_call(
         denied::restrict_consumer(denials, &mut request.config);
     }
     check_stored(denials, &filter, contents).await
+}
+
+/// Checks that a consumer has no message that it withholds. Its mirror or source asks for a reset
+/// at each gap, and learns the reason here.
+pub(super) async fn check_feed(id: ConsumerId, contents: &mut Contents) -> Result<(), ApiError> {
+    let consumer = contents.consumers().get(id);
+    let Some(patterns) = consumer.config().denied_patterns() else {
+        return Ok(());
+    };
+    let (denials, filter) = (Denials::withholding(patterns), consumer.filter().clone());
+    check_stored(&denials, &filter, contents).await
 }
 
 /// Checks that a backup has no denied message so far, and may go to `target`.

@@ -10,9 +10,9 @@ use crate::engine::Level;
 use crate::engine::context::Context;
 use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
 use crate::interest::{ConnKey, Sub};
-use crate::link::denials::{Denials, Power, denies_message};
+use crate::link::denials::{Denials, Power, denies_message, is_from_session};
 use crate::permissions::Permissions;
-use crate::permissions::copies::{ANSWER_PREFIX, is_for_sessions};
+use crate::permissions::copies::is_for_sessions;
 use crate::proto::Publish;
 use crate::proto::route::split_stream_reply;
 use crate::proto::schedule::{Use, may_name_subjects};
@@ -100,11 +100,9 @@ impl Connections {
         changed: Option<Vec<u8>>,
     ) -> Option<Vec<u8>> {
         let (headers, payload) = publish.body.split_at(publish.header_bytes().len());
-        let is_hidden = |power: &Power| Power::of(publish.subject, payload) != Some(*power);
-        let denials = (Power::of(subject, payload).filter(is_hidden))
-            .and_then(|power| Denials::of_unknown(power, publish.reply.unwrap_or_default()));
-        let wire = self.wires.get_mut(key).filter(|it| it.has_via);
-        let Some((denials, wire)) = denials.zip(wire) else {
+        let is_hidden = |power| Power::of(publish.subject, payload) != Some(power);
+        let is_alias = Power::of(subject, payload).is_some_and(is_hidden);
+        let Some(wire) = self.wires.get_mut(key).filter(|it| is_alias && it.has_via) else {
             return changed;
         };
         cx.quota
@@ -118,7 +116,7 @@ impl Connections {
             );
             cx.log.add(Level::Warn, &self[key].peer, text);
         }
-        Some(denials.mark(changed.as_deref().unwrap_or(headers)))
+        Some(Denials::all().mark(changed.as_deref().unwrap_or(headers)))
     }
 
     #[inline(never)]
@@ -145,8 +143,7 @@ impl Connections {
         // A session leaves out the denied topics itself, so that its filters can be wider. For one
         // behind a leaf connection, that connection empties the deliveries.
         let is_exempt = |power: &Power| {
-            peer.is_for_session(reply)
-                || *power == Power::Pulls && reply.starts_with(ANSWER_PREFIX.as_bytes())
+            peer.is_for_session(reply) || *power == Power::Pulls && is_from_session(reply)
         };
         let power = Power::of(subject, payload).filter(|it| !is_exempt(it));
         let denials = lists
