@@ -178,6 +178,11 @@ impl ConsumerConfig {
         self.ack_policy == AckPolicy::FlowControl
     }
 
+    /// Returns whether the receiver notices a missing delivery, and asks for a new start.
+    pub(crate) fn is_asked_again_at_gaps(&self) -> bool {
+        self.is_ordered() || self.feeds_copy() || self.is_named_feed()
+    }
+
     /// Returns whether the answers to flow control take the place of acknowledgements.
     pub(crate) fn has_flow_acks(&self) -> bool {
         self.sourcing || self.is_named_feed()

@@ -145,13 +145,7 @@ impl Consumer {
         scratch: &mut Scratch,
     ) -> Result<Stop, Fault> {
         self.start_replies(context, scratch);
-        if std::mem::take(&mut self.may_skip)
-            && (self.config().feeds_copy() || self.config().is_named_feed())
-        {
-            // A crash could undo the message that has displaced the skipped one. A mirror never
-            // goes back, so its deliveries wait for that commit.
-            self.outlet.reveal(store.last(), context);
-        }
+        self.await_displacing(store.last(), context);
         let mut room = self.outlet.room(context);
         // A priority policy looks at all waiting requests for each message.
         let has_policy = self.config().priority_policy != PriorityPolicy::None;
@@ -191,14 +185,9 @@ impl Consumer {
             let Some(record) = store.try_read(&entry, reader)? else {
                 return Ok(Stop::Disk(entry.sequence));
             };
-            let config = &self.definition.config;
-            let is_withheld = (self.withheld.as_mut())
-                .is_some_and(|it| it.refuses(&record, &config.name, context));
-            // Only a receiver that asks again at a gap loses nothing by it. All others wait for an
-            // update of the consumer, or for the removal of the message.
-            if is_withheld
-                && !(config.is_ordered() || config.feeds_copy() || config.is_named_feed())
-            {
+            let is_withheld = self.withholds(&record, context);
+            if is_withheld && !self.config().is_asked_again_at_gaps() {
+                // Nothing is lost. An update, or the removal of the message, ends the wait.
                 return Ok(Stop::Until(context.now() + SECOND));
             }
             let written = self.send((record, is_withheld), deliveries, context, scratch);
@@ -215,6 +204,23 @@ impl Consumer {
                 .await;
         }
         Ok(Stop::Finished)
+    }
+
+    /// A crash could undo the message that has displaced a skipped one. A mirror never goes back,
+    /// so its deliveries wait for the commit of the `last` sequence.
+    #[inline]
+    fn await_displacing(&mut self, last: u64, context: &mut Context<'_>) {
+        if std::mem::take(&mut self.may_skip)
+            && (self.config().feeds_copy() || self.config().is_named_feed())
+        {
+            self.outlet.reveal(last, context);
+        }
+    }
+
+    #[inline]
+    fn withholds(&mut self, record: &Record, context: &Context) -> bool {
+        let name = &self.definition.config.name;
+        (self.withheld.as_mut()).is_some_and(|it| it.refuses(record, name, context))
     }
 
     /// Chooses the receiver of a message, or returns why it cannot leave now. `last` is the last

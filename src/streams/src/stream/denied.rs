@@ -55,7 +55,8 @@ pub(super) async fn check_feed(id: ConsumerId, contents: &mut Contents) -> Resul
     let Some(patterns) = consumer.config().denied_patterns() else {
         return Ok(());
     };
-    let (denials, filter) = (Denials::withholding(patterns), consumer.filter().clone());
+    let denials = Denials::withholding(patterns);
+    let filter = consumer.filter().clone();
     check_stored(&denials, &filter, contents).await
 }
 

@@ -112,7 +112,7 @@ impl Connections {
             let [old, new] = [publish.subject, subject].map(Quoted);
             let text = format_args!(
                 "Requests on {old} get no stored messages, because their server cannot know that \
-                 its deny lists apply to them. Map them to {new} at that server"
+                 its deny lists apply to them. Map them at that server, to its name for {new}"
             );
             cx.log.add(Level::Warn, &self[key].peer, text);
         }
