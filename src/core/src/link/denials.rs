@@ -17,7 +17,7 @@ use crate::subject::{matches_tokens, overlaps_tokens, tokens};
 const SUBSCRIBE: &str = "Nats-Denied-Subscribe";
 /// Header with patterns to which the requester must not publish.
 const PUBLISH: &str = "Nats-Denied-Publish";
-/// Header of a request that must not pass for that of the session of a device.
+/// Header that says that no MQTT session has sent the request. Only sessions may have wide filters.
 const SESSION: &str = "Nats-Denied-Session";
 
 /// Starts of the subjects on which servers talk. They are denied to many users, and overlap each

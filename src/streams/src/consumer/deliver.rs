@@ -206,8 +206,8 @@ impl Consumer {
         Ok(Stop::Finished)
     }
 
-    /// A crash could undo the message that has displaced a skipped one. A mirror never goes back,
-    /// so its deliveries wait for the commit of the `last` sequence.
+    /// Lets the deliveries to a copy wait for the commit of the `last` sequence after a skip. A
+    /// crash could undo the message that has displaced the skipped one. A mirror never goes back.
     #[inline]
     fn await_displacing(&mut self, last: u64, context: &mut Context<'_>) {
         if std::mem::take(&mut self.may_skip)
@@ -268,7 +268,7 @@ impl Consumer {
     }
 
     /// Writes and counts a delivery. Returns its length, or 0 if the request cannot take it. One
-    /// that `is_withheld` is only counted.
+    /// that `is_withheld` is only counted, so that its receiver sees a gap. Its length is 1.
     #[inline]
     fn send(
         &mut self,

@@ -2,8 +2,8 @@
 //!
 //! Such a definition works on after its request, so it is judged by the subjects that it can ever
 //! have. While a message keeps its subject, each later reader is checked, too. A definition that
-//! renames messages has no such second check, and relies on no other definition. Neither has a push
-//! consumer whose receiver is in another account, so it keeps the deny list.
+//! renames messages has no such second check, and relies on no other definition. A push consumer
+//! can deliver to another account, where no list applies, so it keeps the list of its requester.
 
 use gnatsd_core::accounts::intersection;
 use gnatsd_core::link::dead_letter::WILL_KEY;
@@ -19,6 +19,7 @@ const STEPS_MAX: usize = 500_000;
 /// Most streams in a chain of copies whose subjects are looked up.
 const DEPTH_MAX: usize = 16;
 
+/// Starts of the two refusals, each of which several checks give.
 const WRITES: &str = "the stream would write to";
 const TOO_WIDE: &str = "the consumer needs a narrower filter than";
 
