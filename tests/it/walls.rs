@@ -5,6 +5,7 @@
 
 mod accounts;
 mod copies;
+mod definitions;
 mod scene;
 mod ways;
 mod writes;

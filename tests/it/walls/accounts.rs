@@ -113,9 +113,10 @@ fn push_consumer_takes_no_denied_message_to_another_account_also_after_a_restart
             store.path()
         );
         let mut server = start(conf.clone());
-        let mut reader = Client::new(&server, "reader", "$JS.API");
+        let [mut owner, mut reader] =
+            ["owner", "reader"].map(|it| Client::new(&server, it, "$JS.API"));
         let mirror = json!({"name": stream, "mirror": {"name": "S"}});
-        reader.expect_success(&format!("STREAM.CREATE.{stream}"), mirror);
+        owner.expect_success(&format!("STREAM.CREATE.{stream}"), mirror);
         let (call, body) = consumer(stream, "out", json!({"deliver_subject": target}));
         let info = reader.expect_success(&call, body);
         assert_eq!(info["config"]["metadata"]["_nats.denied"], Value::Null);

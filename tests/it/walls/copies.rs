@@ -67,6 +67,22 @@ fn permission_of_a_leaf_for_a_topic_covers_its_stored_copies() {
 }
 
 #[test]
+fn first_device_creates_the_streams_at_the_hub_although_its_leaf_denies_topics() {
+    let streams = "jetstream { store_dir: '@DIR@/store', domain: hub }";
+    let hub = start(hub_conf("", streams));
+    let edge = start(format!(
+        "mqtt {{ listen: '127.0.0.1:-1', js_domain: hub }}
+        leafnodes {{ remotes: [{{url: '{}', deny_imports: 'billing.>'}}] }}",
+        url("nats://", &hub)
+    ));
+    expect_path(&mut edge.raw_client(), &mut hub.raw_client());
+    let [mut display, mut sensor] = ["display", "sensor"].map(|id| device(&edge, 0, &[id]));
+    subscribe(&mut display, "hall/+", 1, 1);
+    store(&mut sensor, QOS_1, "hall/a", OPEN);
+    receive(&mut display, QOS_1, "hall/a harmless");
+}
+
+#[test]
 fn device_whose_session_is_at_the_hub_skips_the_topics_that_its_leaf_denies() {
     let streams =
         "jetstream { store_dir: '@DIR@/store', domain: hub }\nmqtt { listen: '127.0.0.1:-1' }";

@@ -102,6 +102,8 @@ pub(super) const WAYS: &[Way] = &[
             json!({"sources": [{"name": name, "subject_transforms": [rule]}]})
         })
     }),
+    way("a source whose origin grows", &[], growing_origin),
+    way("the origin of another user's source", &[], renamed_by_other),
     way("a subject transform", &[], subject_transform),
     way(
         "republish",
@@ -215,7 +217,7 @@ fn expect_only_open_pushed(scene: &mut Scene, start: &str, stream: &str, name: &
 fn restore_with(scene: &mut Scene, name: &str, config: Value) -> Message {
     let consent = json!({"gnatsd.dead_letters_from": name});
     let letters = json!({"name": "LETTERS", "subjects": ["letters"], "metadata": consent});
-    let stream = json!({"name": name, "subjects": [format!("{name}.*")]});
+    let stream = json!({"name": name, "subjects": [format!("{name}.open")]});
     let owner = &mut scene.owner;
     owner.expect_success("STREAM.CREATE.LETTERS", letters);
     owner.expect_success(&format!("STREAM.CREATE.{name}"), stream.clone());
@@ -260,6 +262,8 @@ fn restored_consumers(scene: &mut Scene) {
     ));
     let config = json!({"deliver_subject": "to.pushing"});
     assert!(!shows(&restore_with(scene, "pushing", config), "error"));
+    let wider = json!({"name": "pushing", "subjects": ["pushing.*"]});
+    scene.owner.expect_success("STREAM.UPDATE.pushing", wider);
     expect_only_open_pushed(scene, "pushing", "pushing", "saved");
 }
 
@@ -381,6 +385,66 @@ fn copy(scene: &mut Scene, name: &str, config: fn(&str, &str) -> Value) {
     expect_stored(scene, name);
 }
 
+/// Returns the configuration of a stream that copies all messages of `origin` below `copy`.
+pub(super) fn renaming(name: &str, origin: &str) -> Value {
+    let rule = json!({"src": ">", "dest": "copy.>"});
+    json!({"name": name, "sources": [{"name": origin, "subject_transforms": [rule]}]})
+}
+
+/// Waits until the source of `stream` has stopped at a denied message. Returns how many it has.
+pub(super) fn await_stop(client: &mut Client, stream: &str) -> Value {
+    let mut info = Value::Null;
+    wait_until(TIMEOUT, "the error of the source", || {
+        info = client.expect_success(&format!("STREAM.INFO.{stream}"), Value::Null);
+        info["sources"][0]["error"]["code"] == 403
+    });
+    info["state"]["messages"].take()
+}
+
+/// The origin gets the denied subject only after the request. The reader's source stops there,
+/// until the owner has updated it.
+fn growing_origin(scene: &mut Scene) {
+    let origin = |subject| json!({"name": "G", "subjects": [subject]});
+    let mut config = renaming("GROWN", "G");
+    (scene.owner).expect_success("STREAM.CREATE.G", origin("g.open"));
+    (scene.reader).expect_success("STREAM.CREATE.GROWN", config.clone());
+    config["max_msgs"] = 7.into();
+    (scene.reader).expect_success("STREAM.UPDATE.GROWN", config.clone());
+    let owner = &mut scene.owner;
+    owner.expect_success("STREAM.CREATE.GROWN", config.clone());
+    owner.expect_success("STREAM.UPDATE.G", origin("g.*"));
+    for (subject, payload) in [("g.open", OPEN), ("g.secret", SECRET)] {
+        assert!(shows(&owner.ask(subject, payload), "seq"));
+    }
+    assert_eq!(await_stop(owner, "GROWN"), 1);
+    expect_stored(scene, "GROWN");
+    let owner = &mut scene.owner;
+    owner.expect_success("STREAM.UPDATE.GROWN", config);
+    wait_until(TIMEOUT, "the withheld message", || {
+        let answer = owner.call("STREAM.MSG.GET.GROWN", json!({"seq": 2}));
+        shows(&answer, SECRET)
+    });
+}
+
+/// The owner's source renames all that its origin has, and the reader defines that origin.
+fn renamed_by_other(scene: &mut Scene) {
+    (scene.owner).expect_success("STREAM.CREATE.W", json!({"name": "W"}));
+    (scene.owner).expect_success("STREAM.CREATE.WIDE", renaming("WIDE", "W"));
+    scene.sync();
+    for mut config in [
+        json!({"subjects": ["w.*"]}),
+        json!({"subjects": ["W"], "sources": [{"name": "S"}]}),
+    ] {
+        config["name"] = "W".into();
+        scene.reader.expect_refusal("STREAM.UPDATE.W", config);
+    }
+    scene.owner.ask("W", OPEN);
+    expect_stored(scene, "WIDE");
+    scene.reader.expect_success("STREAM.DELETE.W", Value::Null);
+    let config = |subject| json!({"subjects": [subject]});
+    define(scene, "W", ["w.*", "w.open"].map(config));
+}
+
 fn subject_transform(scene: &mut Scene) {
     let config = |subject| json!({"subjects": [subject], "subject_transform": {"src": subject, "dest": "mine"}});
     define(scene, "T", ["t.*", "t.open"].map(config));
@@ -425,7 +489,9 @@ fn copies_of_devices(scene: &mut Scene) {
     let (call, body) = consumer("$MQTT_rmsgs", "out", json!({"deliver_subject": "anywhere"}));
     scene.reader.expect_refusal(&call, body);
     let config = json!({"name": "ANSWERS", "subjects": ["$MQTT.JSA.>"], "no_ack": true});
-    scene.reader.expect_success("STREAM.CREATE.ANSWERS", config);
+    (scene.reader).expect_refusal("STREAM.CREATE.ANSWERS", config.clone());
+    scene.owner.expect_success("STREAM.CREATE.ANSWERS", config);
+    scene.sync();
     let (call, body) = consumer("ANSWERS", "spy", json!({}));
     scene.reader.expect_refusal(&call, body);
     scene
@@ -433,35 +499,34 @@ fn copies_of_devices(scene: &mut Scene) {
         .expect_success("STREAM.DELETE.ANSWERS", Value::Null);
 }
 
-/// The reader's streams are the receivers of the owner's consumer. One would rename the messages.
+/// Streams are the receivers of the owner's consumers. One would rename the messages, one is the
+/// reader's, and one the owner's.
 fn captured_deliveries(scene: &mut Scene) {
     let rule = json!({"src": ">", "dest": "loot.new.>"});
     let config = json!({"name": "TRAP", "subjects": ["trap"], "republish": rule});
     scene.reader.expect_success("STREAM.CREATE.TRAP", config);
-    scene.reader.expect_success(
-        "STREAM.CREATE.NET",
-        json!({"name": "NET", "subjects": ["net"]}),
-    );
+    (scene.reader).expect_success("STREAM.CREATE.NET", json!({"name": "NET"}));
+    (scene.owner).expect_success("STREAM.CREATE.KEEP", json!({"name": "KEEP"}));
     scene.reader.raw.subscribe("loot.>", 2);
     scene.sync();
-    for (stream, subject) in [("TRAP", "trap"), ("NET", "net")] {
-        let (call, body) = consumer("S", stream, json!({"deliver_subject": subject}));
-        scene.owner.expect_success(&call, body);
+    let owner = &mut scene.owner;
+    for subject in ["trap", "NET", "KEEP"] {
+        let (call, body) = consumer("S", subject, json!({"deliver_subject": subject}));
+        owner.expect_success(&call, body);
     }
     wait_until(TIMEOUT, "the deliveries", || {
-        shows(
-            &scene.owner.call("CONSUMER.INFO.S.TRAP", Value::Null),
-            r#""num_pending":0"#,
-        ) && shows(
-            &scene.owner.call("STREAM.MSG.GET.NET", json!({"seq": 2})),
-            OPEN,
-        )
+        let mut get =
+            |stream, seq| owner.call(&format!("STREAM.MSG.GET.{stream}"), json!({"seq": seq}));
+        shows(&get("NET", 1), OPEN)
+            && shows(&get("KEEP", 2), OPEN)
+            && shows(
+                &owner.call("CONSUMER.INFO.S.trap", Value::Null),
+                r#""num_pending":0"#,
+            )
     });
-    scene.owner.send("trap", "", "", OPEN);
+    owner.send("trap", "", "", OPEN);
     assert_eq!(scene.reader.expect_only_open().subject, "loot.new.trap");
-    scene
-        .reader
-        .expect_refusal("STREAM.MSG.GET.NET", json!({"seq": 1}));
+    (scene.reader).expect_refusal("STREAM.MSG.GET.KEEP", json!({"seq": 1}));
 }
 
 /// Expects that the next packet is a PUBLISH with the allowed message.

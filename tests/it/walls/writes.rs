@@ -176,7 +176,7 @@ fn deny_list_refuses_no_definition_that_it_does_not_concern() {
     // The answers to sessions have the messages of all topics.
     let config =
         json!({"name": "SPY", "subjects": ["spy.*", "$MQTT.JSA.>"], "allow_msg_schedules": true});
-    quiet.expect_success("STREAM.CREATE.SPY", config);
+    owner.expect_success("STREAM.CREATE.SPY", config);
     for (source, answer) in [("spy.a", r#""seq":1"#), ("$MQTT.JSA.x.1.1", "error")] {
         let fields = format!(
             "Nats-Schedule: @every 1h\r\nNats-Schedule-Target: spy.out\r\nNats-Schedule-Source: {source}\r\n"

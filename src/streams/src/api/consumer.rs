@@ -47,10 +47,6 @@ const ENTRY_KEY: &str = "_nats.copy.entry";
 /// Key in the metadata for the cluster whose catalogue has that number, if there can be several.
 const CLUSTER_KEY: &str = "_nats.copy.cluster";
 
-/// Key in the metadata for the patterns that were denied to the user who has defined the consumer.
-/// No response shows it.
-const DENIED_KEY: &str = "_nats.denied";
-
 /// End of the place of a copy in memory.
 const IN_MEMORY: &str = "-memory";
 
@@ -258,14 +254,12 @@ impl ConsumerConfig {
 
     /// Returns the patterns whose messages the consumer must not deliver. Blanks separate them.
     pub(crate) fn denied_patterns(&self) -> Option<&str> {
-        self.metadata.get(DENIED_KEY).map(String::as_str)
+        level::denied_patterns(&self.metadata)
     }
 
     /// Adds to the [denied patterns](Self::denied_patterns).
     pub(crate) fn deny(&mut self, patterns: &str) {
-        let all = self.denied_patterns().into_iter().chain([patterns]);
-        self.metadata
-            .insert(DENIED_KEY.into(), Vec::from_iter(all).join(" "));
+        level::deny(&mut self.metadata, patterns);
     }
 
     /// Returns the end of the pause, or 0.
@@ -434,7 +428,6 @@ impl ConsumerConfig {
     /// Returns a copy with the metadata that responses have.
     pub fn for_response(&self) -> Self {
         let mut config = self.clone();
-        config.metadata.remove(DENIED_KEY);
         level::make_shown(&mut config.metadata);
         config
     }

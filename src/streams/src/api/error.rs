@@ -35,6 +35,14 @@ impl ApiError {
         Self::permissions_violation("the requester is denied the subject of a selected message")
     }
 
+    /// Returns the error of a mirror or source that has stopped at a denied message.
+    pub(crate) fn denied_copy() -> Self {
+        Self::permissions_violation(
+            "the next message is denied to the user who has defined this stream. Narrow the \
+             filter, or update the stream as a user who may get it",
+        )
+    }
+
     /// Returns the error for a stream that does not fit into its kind of storage.
     pub(crate) fn exceeded(storage: Storage) -> Self {
         match storage {

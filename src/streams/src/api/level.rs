@@ -1,4 +1,4 @@
-//! The level of the API, and the metadata that tells clients about it.
+//! The level of the API, and the keys that the server keeps in the metadata of streams and consumers.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,9 @@ pub const API_LEVEL: i64 = 4;
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(super) const METADATA_BYTES_MAX: usize = 128 << 10;
+
+/// Key for the patterns that were denied to the user who has defined a stream or consumer.
+const DENIED_KEY: &str = "_nats.denied";
 
 /// The field `metadata` of a configuration.
 pub type Metadata = BTreeMap<String, String>;
@@ -37,8 +40,23 @@ pub(super) fn make_stored(metadata: &mut Metadata, required_level: u8) {
 
 /// Converts stored metadata to the form that responses have.
 pub(super) fn make_shown(metadata: &mut Metadata) {
+    metadata.remove(DENIED_KEY);
     metadata.insert("_nats.ver".into(), VERSION.into());
     metadata.insert("_nats.level".into(), API_LEVEL.to_string());
+}
+
+/// Returns the patterns that were denied to the user who has made a definition. Blanks separate
+/// them.
+pub(super) fn denied_patterns(metadata: &Metadata) -> Option<&str> {
+    metadata.get(DENIED_KEY).map(String::as_str)
+}
+
+/// Adds to the [denied patterns](denied_patterns).
+pub(super) fn deny(metadata: &mut Metadata, patterns: &str) {
+    if !patterns.is_empty() {
+        let all = denied_patterns(metadata).into_iter().chain([patterns]);
+        metadata.insert(DENIED_KEY.into(), Vec::from_iter(all).join(" "));
+    }
 }
 
 pub(super) fn is_too_large(metadata: &Metadata) -> bool {

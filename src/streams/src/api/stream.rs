@@ -125,6 +125,21 @@ impl StreamConfig {
         self.mirror.iter().chain(&self.sources)
     }
 
+    /// Returns the patterns whose messages the stream must not copy. Blanks separate them.
+    pub(crate) fn denied_patterns(&self) -> Option<&str> {
+        level::denied_patterns(&self.metadata)
+    }
+
+    /// Adds to the [denied patterns](Self::denied_patterns).
+    pub(crate) fn deny(&mut self, patterns: &str) {
+        level::deny(&mut self.metadata, patterns);
+    }
+
+    /// Returns whether a client sees no difference between two configurations.
+    pub(crate) fn looks_like(&self, other: &Self) -> bool {
+        self.for_response() == other.for_response()
+    }
+
     /// Returns a copy with the metadata that responses have.
     pub fn for_response(&self) -> Self {
         let mut config = self.clone();

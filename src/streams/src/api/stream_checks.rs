@@ -202,10 +202,15 @@ impl StreamConfig {
         Ok(())
     }
 
-    fn check_subjects(&mut self) -> Result<(), ApiError> {
+    /// Lets a stream without subjects and origins listen on its name.
+    pub(crate) fn apply_default_subject(&mut self) {
         if self.subjects.is_empty() && self.origins().next().is_none() {
             self.subjects.push(self.name.clone());
         }
+    }
+
+    fn check_subjects(&mut self) -> Result<(), ApiError> {
+        self.apply_default_subject();
         for subject in &self.subjects {
             let answers_in = |space| !self.no_ack && overlaps(subject, space);
             let answers_api = subjects::ANSWERED.into_iter().any(answers_in);

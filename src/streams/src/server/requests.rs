@@ -173,8 +173,8 @@ impl Streams {
             {
                 ApiError::NOT_ENABLED_FOR_ACCOUNT
             }
-            Ok(request) => {
-                let check = |it: &Rc<Denials>| denied::check_stream(account, it, &request);
+            Ok(mut request) => {
+                let check = |it: &Rc<Denials>| denied::admit_stream(account, it, &mut request);
                 let (verdict, work) = caller.denials.as_ref().map_or((Ok(()), 0), check);
                 self.deferred.charge(account.name(), work);
                 match verdict {

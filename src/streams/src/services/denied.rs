@@ -1,9 +1,11 @@
 //! Refuses the consumers and streams through which a requester would get a denied message.
 //!
-//! Such a definition works on after its request, so it is judged by the subjects that it can ever
-//! have. While a message keeps its subject, each later reader is checked, too. A definition that
-//! renames messages has no such second check, and relies on no other definition. A push consumer
-//! can deliver to another account, where no list applies, so it keeps the list of its requester.
+//! The definitions of other users can rename a stored message, or send it to another account or
+//! domain, and no list applies after that. So a stream takes in no message that is denied to the
+//! user who has defined it, and a push consumer delivers none. The request is refused if the
+//! configurations show such a subject. For all others, the definition keeps the requester's list.
+
+use std::collections::BTreeSet;
 
 use gnatsd_core::accounts::intersection;
 use gnatsd_core::link::dead_letter::WILL_KEY;
@@ -23,21 +25,11 @@ const DEPTH_MAX: usize = 16;
 const WRITES: &str = "the stream would write to";
 const TOO_WIDE: &str = "the consumer needs a narrower filter than";
 
-/// What a definition does with its messages. That decides what is assumed about their origins.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Treatment {
-    /// They keep their subjects. An unknown origin passes.
-    Keeps,
-    /// It gives them other subjects, which no deny list has. Any origin can get any subject later.
-    Renames,
-}
-
 /// Search for a pattern with denied subjects, which is its error. That is empty if the search has
 /// taken too many steps.
 struct Search<'a> {
     account: &'a Account,
     denials: &'a Denials,
-    treatment: Treatment,
     steps: usize,
 }
 
@@ -82,11 +74,10 @@ fn republished(config: &StreamConfig) -> Option<Vec<u8>> {
 }
 
 impl<'a> Search<'a> {
-    fn new(account: &'a Account, denials: &'a Denials, treatment: Treatment) -> Self {
+    fn new(account: &'a Account, denials: &'a Denials) -> Self {
         Search {
             account,
             denials,
-            treatment,
             steps: 0,
         }
     }
@@ -150,17 +141,14 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Checks the messages of an `origin` within `wanted`, which has denied subjects.
+    /// Checks the messages of an `origin` within `wanted`, which has denied subjects. An unknown
+    /// origin passes, because each of its messages is checked later.
     fn copied(&mut self, origin: &Source, wanted: &[u8], depth: usize) -> Outcome {
         let is_local = origin.external.is_none() && origin.named_consumer().is_none();
         let known = self.account.config_of(&origin.name);
-        match (
-            self.treatment,
-            known.filter(|_| is_local && depth < DEPTH_MAX),
-        ) {
-            (Treatment::Renames, _) => Err(wanted.into()),
-            (_, Some(config)) => self.stored(&config, wanted, depth + 1),
-            (_, None) => Ok(()),
+        match known.filter(|_| is_local && depth < DEPTH_MAX) {
+            Some(config) => self.stored(&config, wanted, depth + 1),
+            None => Ok(()),
         }
     }
 
@@ -181,10 +169,27 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Checks the messages that a stream takes in, before it changes their subjects.
-    fn taken(&mut self, config: &StreamConfig) -> Outcome {
-        let renames = self.treatment == Treatment::Renames;
-        for subject in config.subjects.iter().filter(|_| renames) {
+    /// Checks the subjects that a stream writes to.
+    fn written(&mut self, config: &StreamConfig) -> Outcome {
+        for pattern in stored_destinations(config) {
+            self.step(&pattern, self.denials.work() / 10)?;
+            if self.denials.forbids_storing(&pattern) {
+                return Err(pattern);
+            }
+        }
+        if let Some(pattern) = republished(config) {
+            self.step(&pattern, self.denials.work() / 10)?;
+            if self.denials.forbids_publishing(&pattern) {
+                return Err(pattern);
+            }
+        }
+        config.origins().try_for_each(|it| self.asked(it))
+    }
+
+    /// Checks the messages that a stream takes in on `subjects` and from its origins, before it
+    /// changes their subjects.
+    fn taken(&mut self, config: &StreamConfig, subjects: &[&String]) -> Outcome {
+        for subject in subjects {
             self.common(subject.as_bytes(), b">")?.map_or(Ok(()), Err)?;
         }
         for origin in config.origins() {
@@ -195,6 +200,18 @@ impl<'a> Search<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the patterns in the list of a stream that are also denied to the requester.
+    fn still_denied<'c>(&mut self, config: &'c StreamConfig) -> Vec<&'c str> {
+        let patterns = config.denied_patterns().into_iter();
+        let patterns = patterns.flat_map(str::split_ascii_whitespace);
+        Vec::from_iter(patterns.filter(|it| {
+            // The usual deny of `$SYS.>` overlaps each pattern that begins with a wildcard.
+            self.is_concerned(it.as_bytes()).map_or(true, |is_denied| {
+                is_denied && (it.starts_with('$') || self.denials.withholds_ordinary(it.as_bytes()))
+            })
+        }))
     }
 }
 
@@ -224,7 +241,7 @@ pub(crate) fn check_consumer(
     stream: &StreamConfig,
     consumer: &ConsumerConfig,
 ) -> Checked {
-    let mut search = Search::new(account, denials, Treatment::Keeps);
+    let mut search = Search::new(account, denials);
     let found = filters_of(consumer).try_for_each(|filter| {
         search.stored(stream, filter, 0)?;
         // A dead letter has another subject, and the stream can get any subject later.
@@ -249,10 +266,9 @@ pub(crate) fn restrict_consumer(denials: &Denials, consumer: &mut ConsumerConfig
     }
 }
 
-/// Checks and restricts a consumer in a backup of `stream`, which the requester can have written.
+/// Checks and restricts a consumer in a backup, which the requester can have written.
 pub(crate) fn admit_restored(
     denials: &Denials,
-    stream: &StreamConfig,
     consumer: &mut ConsumerConfig,
 ) -> Result<(), ApiError> {
     check_target(denials, &consumer.deliver_subject)?;
@@ -261,54 +277,46 @@ pub(crate) fn admit_restored(
     if let Some(subject) = written.find(|it| denials.forbids_publishing(it.as_bytes())) {
         return Err(refusal(WRITES, subject.as_bytes(), "publish"));
     }
-    if consumer.dead_letter_subject().is_some() {
-        let mut subjects = stream.subjects.iter();
-        let takes_denied = subjects.any(|it| denials.withholds_some(it.as_bytes()));
-        let is_wide = |it: &&[u8]| {
-            denials.withholds_ordinary(it) || takes_denied && denials.withholds_some(it)
-        };
-        if let Some(filter) = filters_of(consumer).find(is_wide) {
-            return Err(refusal(TOO_WIDE, filter, "subscribe"));
-        }
+    if consumer.dead_letter_subject().is_some()
+        && let Some(filter) = filters_of(consumer).find(|it| denials.withholds_ordinary(it))
+    {
+        return Err(refusal(TOO_WIDE, filter, "subscribe"));
     }
     restrict_consumer(denials, consumer);
     Ok(())
 }
 
-/// Checks that a request defines no stream that copies, renames or writes a denied subject.
-pub(crate) fn check_stream(account: &Account, denials: &Denials, request: &Request) -> Checked {
-    let new = match request {
-        Request::StreamCreate(it) | Request::StreamUpdate(it) => &it.config,
-        Request::StreamRestore(it) => &it.config,
+/// Checks that a request defines no stream that takes in or writes a denied subject, and gives the
+/// stream the list for the messages of its origins.
+pub(crate) fn admit_stream(account: &Account, denials: &Denials, request: &mut Request) -> Checked {
+    let (old, new) = match request {
+        Request::StreamCreate(it) if denials.may_be_of_session() && is_for_sessions(&it.config) => {
+            return (Ok(()), 0);
+        }
+        Request::StreamCreate(it) | Request::StreamUpdate(it) => {
+            (account.config_of(&it.config.name), &mut it.config)
+        }
+        Request::StreamRestore(it) => (None, &mut it.config),
         _ => return (Ok(()), 0),
     };
-    if account
-        .config_of(&new.name)
-        .is_some_and(|old| has_same_messages(&old, new))
-    {
-        return (Ok(()), 0);
+    new.apply_default_subject();
+    let mut search = Search::new(account, denials);
+    let old = old.as_deref().filter(|old| has_same_rules(old, new));
+    let known = BTreeSet::from_iter(old.iter().flat_map(|it| &it.subjects));
+    let added = Vec::from_iter(new.subjects.iter().filter(|it| !known.contains(it)));
+    if let Some(old) = old.filter(|it| added.is_empty() && it.origins().eq(new.origins())) {
+        // The stream of another user gains no list, and the requester cannot lift its own one.
+        new.deny(&search.still_denied(old).join(" "));
+        return search.conclude(Ok(()), "", "");
     }
-    let stored = stored_destinations(new).into_iter().map(|it| (it, false));
-    let written = Vec::from_iter(stored.chain(republished(new).map(|it| (it, true))));
-    let treatment = if written.is_empty() {
-        Treatment::Keeps
-    } else {
-        Treatment::Renames
-    };
-    let mut search = Search::new(account, denials, treatment);
-    let forbidden = written.into_iter().try_for_each(|(pattern, is_published)| {
-        search.step(&pattern, denials.work() / 10)?;
-        let is_forbidden = match is_published {
-            true => denials.forbids_publishing(&pattern),
-            false => denials.forbids_storing(&pattern),
-        };
-        if is_forbidden { Err(pattern) } else { Ok(()) }
-    });
-    let forbidden = forbidden.and_then(|()| new.origins().try_for_each(|it| search.asked(it)));
-    if forbidden.is_err() {
+    if let forbidden @ Err(_) = search.written(new) {
         return search.conclude(forbidden, WRITES, "publish");
     }
-    let taken = search.taken(new);
+    let taken = match has_rules(new) {
+        true => search.taken(new, &Vec::from_iter(&new.subjects)),
+        false => search.taken(new, &added),
+    };
+    new.deny(&denials.subscribe_patterns());
     search.conclude(
         taken,
         "the stream needs narrower subjects or filters than",
@@ -316,8 +324,21 @@ pub(crate) fn check_stream(account: &Account, denials: &Denials, request: &Reque
     )
 }
 
-/// Returns whether two configurations take and pass on the same messages.
-fn has_same_messages(old: &StreamConfig, new: &StreamConfig) -> bool {
+/// Returns whether a stream is like those that the first session of any device creates.
+fn is_for_sessions(config: &StreamConfig) -> bool {
+    config.name.starts_with("$MQTT_")
+        && config.subjects.iter().all(|it| it.starts_with("$MQTT."))
+        && config.origins().next().is_none()
+        && !has_rules(config)
+}
+
+/// Returns whether a stream gives other subjects to the messages that it has taken in.
+fn has_rules(config: &StreamConfig) -> bool {
+    config.subject_transform.is_some() || republished(config).is_some()
+}
+
+/// Returns whether two configurations rename and publish their messages alike.
+fn has_same_rules(old: &StreamConfig, new: &StreamConfig) -> bool {
     let republished = |config: &StreamConfig| {
         let it = config.republish.as_ref()?;
         Some((
@@ -326,8 +347,5 @@ fn has_same_messages(old: &StreamConfig, new: &StreamConfig) -> bool {
             it.headers_only,
         ))
     };
-    old.subjects == new.subjects
-        && old.origins().eq(new.origins())
-        && old.subject_transform == new.subject_transform
-        && republished(old) == republished(new)
+    old.subject_transform == new.subject_transform && republished(old) == republished(new)
 }

@@ -53,7 +53,7 @@ pub(super) async fn answer(
     let mut call = match request {
         Request::Stream(_, call) => call,
         Request::StreamCreate(request) => {
-            let differs = request.config != **contents.config();
+            let differs = !request.config.looks_like(contents.config());
             refuse_if(differs, ApiError::STREAM_NAME_IN_USE)?;
             let mut info = info(account, contents, sources).await?;
             info.did_create = true;

@@ -5,6 +5,7 @@ use std::io;
 use std::rc::Rc;
 
 use gnatsd_core::auth::CALLOUT_SUBJECT;
+use gnatsd_core::link::denials::Denials;
 use gnatsd_core::subject::matches;
 
 use super::batch_checks::CheckedBatch;
@@ -50,6 +51,8 @@ pub(super) struct Intake {
     account: Rc<Account>,
     transform: Option<SubjectTransform>,
     republish: Option<SubjectTransform>,
+    /// The subjects that were denied to the user who has defined the stream.
+    denials: Option<Box<Denials>>,
     /// The bytes of the stream's messages in the totals.
     used: Scopes<Share>,
     /// See [`set_credit`](Self::set_credit).
@@ -71,6 +74,7 @@ impl Intake {
             account,
             transform: None,
             republish: None,
+            denials: None,
             credit: Cell::new(0),
             batches: OpenBatches::default(),
             fast_batches: FastBatches::default(),
@@ -86,6 +90,8 @@ impl Intake {
         self.transform = transform.and_then(|rule| rule.compile().ok());
         let republish = config.republish.as_ref();
         self.republish = republish.and_then(|rule| rule.compile().ok());
+        let patterns = config.denied_patterns();
+        self.denials = patterns.map(|it| Box::new(Denials::withholding(it)));
         if !config.allow_atomic {
             self.batches = OpenBatches::default();
         }
@@ -190,6 +196,16 @@ impl Intake {
         }
     }
 
+    /// Returns whether a message is denied to the user who has defined the stream. This matters for
+    /// those that come on none of its subjects, because the request could not show them.
+    #[inline]
+    pub(super) fn is_denied(&self, subject: &[u8], headers: &[u8]) -> bool {
+        self.denials.as_ref().is_some_and(|it| {
+            self.account.runtime().charge(it.work());
+            it.withholds(subject, headers)
+        })
+    }
+
     async fn accept<'a>(
         &self,
         contents: &mut Contents,
@@ -230,6 +246,7 @@ impl Intake {
             self.transform.is_some() || self.republish.is_some() || !config.sources.is_empty();
         refuse_if(
             has_rules
+                || self.is_denied(message.subject, message.headers)
                 || config
                     .subjects
                     .iter()
@@ -414,8 +431,10 @@ impl Intake {
                 flags: fields.flags(contents.config()),
                 ..contents.next_record(subject, headers, payload)
             };
+            // A schedule can be older than the rules, whose user must not rename a denied run.
+            let is_denied = self.is_denied(subject, headers);
             // A marker has the subject of a stored message, which is transformed already.
-            if !fields.scheduler.is_empty() {
+            if !fields.scheduler.is_empty() && !is_denied {
                 let subject = self.transformed(subject, &mut buffer);
                 record = Some(Record { subject, ..record })
                     .filter(Record::fits)
@@ -425,7 +444,8 @@ impl Intake {
                 || fields.scheduler.is_empty()
                 || self.has_room_for_run(contents, &record).await?
             {
-                self.store(contents, committer, record).await?;
+                let rule = self.republish.as_ref().filter(|_| !is_denied);
+                store(contents, committer, record, rule).await?;
             }
             self.account
                 .runtime()
@@ -539,28 +559,40 @@ impl Intake {
         Ok(size > 0 && contents.config().discard == Discard::New)
     }
 
-    /// Stores a message that has passed its checks, and removes what it displaces.
-    async fn store(
-        &self,
-        contents: &mut Contents,
-        committer: &mut Committer,
-        record: Record<'_>,
-    ) -> Result<(), Fault> {
-        if contents.lacks_interest(record.sequence, record.subject) {
-            contents.skip(record);
-            // No record holds the sequence, so only the journal keeps it from being used again.
-            committer.demand_journal();
-            return contents.roll_up(record).await;
-        }
-        if let Some(rule) = &self.republish {
-            republish(rule, contents, committer.gate(), &record).await?;
-        }
-        let entry = contents.append(record);
-        if contents.may_displace(&entry, &record) {
-            contents.displace(&entry, record).await?;
-        }
-        Ok(())
+    /// Calls [`store`] with the stream's rule for `republish`.
+    #[inline(always)]
+    fn store<'a>(
+        &'a self,
+        contents: &'a mut Contents,
+        committer: &'a mut Committer,
+        record: Record<'a>,
+    ) -> impl Future<Output = Result<(), Fault>> {
+        store(contents, committer, record, self.republish.as_ref())
     }
+}
+
+/// Stores a message that has passed its checks, publishes it again by `rule`, and removes what it
+/// displaces.
+async fn store(
+    contents: &mut Contents,
+    committer: &mut Committer,
+    record: Record<'_>,
+    rule: Option<&SubjectTransform>,
+) -> Result<(), Fault> {
+    if contents.lacks_interest(record.sequence, record.subject) {
+        contents.skip(record);
+        // No record holds the sequence, so only the journal keeps it from being used again.
+        committer.demand_journal();
+        return contents.roll_up(record).await;
+    }
+    if let Some(rule) = rule {
+        republish(rule, contents, committer.gate(), &record).await?;
+    }
+    let entry = contents.append(record);
+    if contents.may_displace(&entry, &record) {
+        contents.displace(&entry, record).await?;
+    }
+    Ok(())
 }
 
 /// Lets recovery drop the total of a counter if a power failure takes an earlier record of its

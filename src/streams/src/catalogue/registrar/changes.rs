@@ -263,7 +263,7 @@ pub(super) async fn create(
     mut request: StreamRequest,
 ) -> Result<Option<Value>, ApiError> {
     let info = match claim(desk, &mut request, 0).await? {
-        Claim::Taken(old) if *old.config != request.config && old.doubt.is_none() => {
+        Claim::Taken(old) if !request.config.looks_like(&old.config) && old.doubt.is_none() => {
             return Err(ApiError::STREAM_NAME_IN_USE);
         }
         Claim::Taken(old) => await_info(desk, &old, None).await?,

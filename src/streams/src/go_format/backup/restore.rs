@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use gnatsd_core::link::denials::Denials;
 
 use super::archive;
-use crate::api::{ApiError, StreamConfig};
+use crate::api::ApiError;
 use crate::files::{Directory, ROOT, StreamDefinition};
 use crate::format::Salt;
 use crate::go_format::build::build;
@@ -92,7 +92,7 @@ impl Upload {
                 &ApiError::MAX_CONSUMERS.description,
             )?;
             if let Some(denials) = denials {
-                admit_consumers(denials, &definition.config, &mut content)?;
+                admit_consumers(denials, &mut content)?;
             }
             Ok(content)
         };
@@ -114,21 +114,17 @@ impl Upload {
 }
 
 /// Applies the deny lists of the requester to the consumers, before a file has them.
-fn admit_consumers(
-    denials: &Denials,
-    stream: &StreamConfig,
-    content: &mut Content,
-) -> io::Result<()> {
+fn admit_consumers(denials: &Denials, content: &mut Content) -> io::Result<()> {
     let mut compared_bytes = 0;
     for (name, saved) in &mut content.consumers {
         let config = &mut saved.definition.config;
-        let patterns = 1 + config.filters().len() + stream.subjects.len();
+        let patterns = 1 + config.filters().len();
         compared_bytes += (patterns * denials.memory_bytes()) as u64;
         ensure(
             compared_bytes <= CONSUMERS_BYTES_MAX,
             "there are too many subjects to compare with the deny list",
         )?;
-        denied::admit_restored(denials, stream, config)
+        denied::admit_restored(denials, config)
             .map_err(|error| invalid(format!("consumer {name:?}: {}", error.description)))?;
     }
     Ok(())

@@ -4,6 +4,7 @@ use super::calls::SourceCalls;
 use super::delivery::Delivery;
 use super::prints::Print;
 use super::verdict::{Evidence, Verdict};
+use crate::api::ApiError;
 use crate::contents::{OriginHeaders, digest};
 use crate::format::Record;
 use crate::links::protocol::Message;
@@ -23,6 +24,12 @@ impl SourceCalls<'_> {
         let Some((delivery, is_suspect)) = self.receive(message) else {
             return Ok(());
         };
+        if intake.is_denied(message.subject, message.headers) {
+            // Nothing is lost. The reader asks for this message again.
+            self.reader
+                .note_not_copied(ApiError::denied_copy(), self.account);
+            return Ok(());
+        }
         let origin_headers = self.origin_headers(&delivery);
         let spec = self.reader.spec();
         let mut renamed = Vec::new();
