@@ -8,7 +8,7 @@ use super::ways::{await_stop, renaming};
 
 const USERS: &str = "accounts { A { jetstream: enabled, users: [
     {user: owner, password: p}
-    {user: admin, password: p, permissions: {subscribe: {deny: '$SYS.>'}}}
+    {user: admin, password: p, permissions: {subscribe: {deny: ['$SYS.>', 'hr.>']}}}
     {user: reader, password: p, permissions: {subscribe: {deny: ['*.secret', secret]}}}
 ] } }";
 
@@ -57,6 +57,9 @@ fn source_that_hides_its_subjects_stays_stopped_until_a_user_who_may_get_them_up
     reader.expect_success("STREAM.UPDATE.S", json!({"name": "S", "subjects": ["x"]}));
     reader.expect_success("STREAM.CREATE.LEFT", renaming("LEFT", "S"));
     reader.expect_success("STREAM.UPDATE.BEHIND", behind.clone());
+    let request = json!({"deliver_subject": "nowhere"});
+    let backup = owner.expect_success("STREAM.SNAPSHOT.BEHIND", request);
+    assert!(!backup.to_string().contains("denied"));
     server.kill();
 
     let (server, mut owner, mut reader) = start(&stores);
@@ -98,4 +101,28 @@ fn new_rules_rename_no_denied_run_of_an_older_schedule() {
         &owner.call("STREAM.MSG.GET.S", get),
         "no message found"
     ));
+}
+
+#[test]
+fn new_rules_rename_no_denied_message_that_is_on_its_way() {
+    let stores = stores();
+    let (_server, mut owner, mut reader) = start(&stores);
+    reader.raw.subscribe("again.>", 2);
+    let wide = json!({"name": "S", "subjects": ["s.*"], "allow_atomic": true});
+    let mut narrow = wide.clone();
+    narrow["subjects"] = json!(["s.open"]);
+    narrow["republish"] = json!({"src": ">", "dest": "again.>"});
+    let batch = |number| format!("Nats-Batch-Id: b\r\nNats-Batch-Sequence: {number}\r\n");
+    let flood = format!("PUB s.secret {}\r\n{SECRET}\r\n", SECRET.len()).repeat(2000);
+    for _ in 0..20 {
+        owner.expect_success("STREAM.CREATE.S", wide.clone());
+        owner.send("s.secret", "", &batch(1), SECRET);
+        owner.raw.send(&flood);
+        reader.expect_success("STREAM.UPDATE.S", narrow.clone());
+        let commit = batch(2) + "Nats-Batch-Commit: 1\r\n";
+        reader.send("s.open", "", &commit, "");
+        reader.send("s.open", "", "", OPEN);
+        reader.expect_only_open();
+        owner.expect_success("STREAM.DELETE.S", Value::Null);
+    }
 }

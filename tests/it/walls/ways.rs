@@ -1,5 +1,6 @@
 //! The table of all ways by which a message reaches a client.
 
+use data_encoding::BASE64;
 use gnatsd_support::{Message, RawClient, TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
@@ -30,7 +31,6 @@ pub(super) const UNSEEN: Code = &[
     ("streams/src/contents/lifetimes.rs", 2),
     ("streams/src/contents/recover.rs", 1),
     ("streams/src/stream/consumer_calls/timers.rs", 1),
-    ("streams/src/stream/counters.rs", 1),
     ("streams/src/stream/sources/continuity.rs", 1),
     ("streams/src/stream/sources/recent.rs", 1),
 ];
@@ -89,6 +89,11 @@ pub(super) const WAYS: &[Way] = &[
         gets(it, "DIRECT.GET.S")
     }),
     way("other forms of direct gets", &[], other_direct_gets),
+    way(
+        "the total of a counter",
+        &[("streams/src/stream/counters.rs", 1)],
+        counter,
+    ),
     way("a backup", &[("streams/src/stream/backup.rs", 1)], backup),
     way("a mirror", &[], |it| {
         copy(it, "MIRROR", |name, _| json!({"mirror": {"name": name}}))
@@ -349,6 +354,35 @@ fn other_direct_gets(scene: &mut Scene) {
         &reader.call(call, json!({"seq": 2, "batch": 2})),
         OPEN
     ));
+}
+
+/// The reader's increments count, also through a transform and in a batch.
+fn counter(scene: &mut Scene) {
+    let rule = json!({"src": "c.alias", "dest": "c.secret"});
+    let config = json!({"name": "C", "subjects": ["c.*"], "subject_transform": rule, "allow_msg_counter": true, "allow_atomic": true});
+    scene.owner.expect_success("STREAM.CREATE.C", config);
+    scene.sync();
+    let batch = "Nats-Batch-Id: b\r\nNats-Batch-Sequence: 1\r\nNats-Batch-Commit: 1\r\n";
+    for (subject, rest) in [
+        ("c.open", ""),
+        ("c.secret", ""),
+        ("c.alias", ""),
+        ("c.secret", batch),
+    ] {
+        let reader = &mut scene.reader;
+        let fields = format!("Nats-Incr:1\r\n{rest}");
+        reader.send(subject, &reader.inbox.clone(), &fields, "");
+        let answer = reader.raw.message();
+        assert!(!shows(&answer, "error"));
+        assert_eq!(shows(&answer, "val"), subject == "c.open", "{subject}");
+    }
+    let get = json!({"last_by_subj": "c.open"});
+    let stored = scene.owner.expect_success("STREAM.MSG.GET.C", get);
+    let headers = BASE64.encode(b"NATS/1.0\r\nNats-Incr:1\r\n\r\n");
+    assert_eq!(stored["message"]["hdrs"], headers);
+    let owner = &mut scene.owner;
+    owner.send("c.secret", &owner.inbox.clone(), "Nats-Incr:1\r\n", "");
+    assert!(shows(&owner.raw.message(), r#""val":"4""#));
 }
 
 fn backup(scene: &mut Scene) {

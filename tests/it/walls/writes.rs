@@ -224,3 +224,19 @@ fn delivery_does_not_pass_for_a_publish_to_a_stream() {
     let headers = data_encoding::BASE64.decode(headers.as_bytes()).unwrap();
     assert!(!String::from_utf8_lossy(&headers).contains("Schedule"));
 }
+
+#[test]
+fn short_increment_among_equal_messages_gets_no_denied_total() {
+    let (server, mut owner) = start(Driver::Epoll, 1);
+    let config = json!({"name": "JOBS", "subjects": ["jobs.>"], "allow_msg_counter": true});
+    owner.expect_success("STREAM.DELETE.JOBS", Value::Null);
+    owner.expect_success("STREAM.CREATE.JOBS", config);
+    let mut quiet = Client::new(&server, "quiet", "");
+    let operations = ["Nats-Else"; 20].into_iter().chain(["Nats-Incr"]);
+    let line = format!("HPUB jobs.pay.ann {} 15 15", quiet.inbox);
+    let operations = operations.map(|it| format!("{line}\r\n?\n{it}:1\r\n\r\n"));
+    quiet.raw.send(String::from_iter(operations));
+    (0..20).for_each(|_| assert!(shows(&quiet.raw.message(), "error")));
+    let answer = quiet.raw.message();
+    assert!(shows(&answer, r#""seq":1"#) && !shows(&answer, "val"));
+}

@@ -13,6 +13,8 @@ use crate::proto::headers::{FIRST_LINE, LINE_END, fields};
 use crate::proto::mqtt::held_subject;
 use crate::subject::{matches_tokens, overlaps_tokens, tokens};
 
+/// Start of the names of the headers of a [mark](Denials::mark).
+pub const MARK_START: &str = "Nats-Denied-";
 /// Header with patterns whose messages the requester must not get. Blanks separate them.
 const SUBSCRIBE: &str = "Nats-Denied-Subscribe";
 /// Header with patterns to which the requester must not publish.

@@ -4,6 +4,7 @@
 //! They return `None` for all other input, including errors and trace-only messages. The general
 //! parser gives the same result for everything that they accept.
 
+use super::headers::may_increment;
 use super::op::{Headers, Publish};
 use super::parser::ParseLimits;
 use super::schedule::may_name_subjects;
@@ -92,19 +93,28 @@ fn parse_tail<'a>(
     })
 }
 
+/// Returns whether headers of this length can [need checks](needs_checks).
+#[inline(always)]
+pub(crate) fn may_need_checks(headers_len: usize, limits: &ParseLimits) -> bool {
+    // No block that is too short for a trace has all fields of a schedule.
+    may_be_traced(headers_len) || headers_len > 0 && !limits.increments
+}
+
 /// Returns whether the `headers_len` bytes of headers at the start of `body` need the general path.
 #[inline(always)]
 pub(crate) fn needs_checks(body: &[u8], headers_len: usize, limits: &ParseLimits) -> bool {
-    // No shorter block has all fields of a schedule, either.
-    may_be_traced(headers_len)
+    may_need_checks(headers_len, limits)
         && body
             .get(..headers_len)
-            .is_some_and(|it| search(it, limits.schedules))
+            .is_some_and(|it| search(it, limits.schedules, limits.increments))
 }
 
 #[inline(never)]
-fn search(headers: &[u8], accepts_schedules: bool) -> bool {
-    !accepts_schedules && may_name_subjects(headers) || asks_for_trace(headers)
+fn search(headers: &[u8], accepts_schedules: bool, accepts_increments: bool) -> bool {
+    // Only a connection with permissions has a deny list.
+    !accepts_schedules
+        && (may_name_subjects(headers) || !accepts_increments && may_increment(headers))
+        || asks_for_trace(headers)
 }
 
 /// End of the line of a message: `[header size ]size␍␊`.

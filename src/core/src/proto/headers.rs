@@ -10,7 +10,7 @@
 //!
 //! [`server_headers`](super::server_headers) rewrites blocks.
 
-use memchr::memchr;
+use memchr::{memchr, memmem};
 
 /// First line of a block without a status.
 pub const FIRST_LINE: &[u8] = b"NATS/1.0\r\n";
@@ -103,6 +103,13 @@ pub(super) fn possible_fields(text: &[u8]) -> impl Iterator<Item = (&[u8], &[u8]
 pub fn has_field(text: &[u8], names: &[&str]) -> bool {
     possible_fields(text)
         .any(|(name, _)| (names.iter()).any(|it| name.eq_ignore_ascii_case(it.as_bytes())))
+}
+
+/// Returns whether a stream could take a message with this `block` for the increment of a counter.
+#[inline(never)]
+pub(crate) fn may_increment(block: &[u8]) -> bool {
+    const NAME: &str = "Nats-Incr";
+    memmem::find(block, NAME.as_bytes()).is_some() && has_field(block, &[NAME])
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub mod server_headers;
 mod server_line;
 pub mod trace;
 
-pub(crate) use canonical::needs_checks;
+pub(crate) use canonical::{may_need_checks, needs_checks};
 pub use canonical::{parse_publish, parse_repeat};
 pub use error::{ParseError, ProtocolError};
 pub use op::{Headers, Op, Publish};

@@ -340,6 +340,7 @@ mod tests {
         payload_bytes_max: 1024,
         headers: true,
         schedules: true,
+        increments: true,
     };
 
     fn equal(bytes: &[u8], count: usize, gap: usize, tail: usize) -> Option<Run<'_>> {

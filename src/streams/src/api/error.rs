@@ -38,8 +38,8 @@ impl ApiError {
     /// Returns the error of a mirror or source that has stopped at a denied message.
     pub(crate) fn denied_copy() -> Self {
         Self::permissions_violation(
-            "the next message is denied to the user who has defined this stream. Narrow the \
-             filter, or update the stream as a user who may get it",
+            "the next message is denied to the user who has defined this stream. Update \
+             the stream as a user who may get it",
         )
     }
 

@@ -40,7 +40,7 @@ pub(super) fn make_stored(metadata: &mut Metadata, required_level: u8) {
 
 /// Converts stored metadata to the form that responses have.
 pub(super) fn make_shown(metadata: &mut Metadata) {
-    metadata.remove(DENIED_KEY);
+    remove_denials(metadata);
     metadata.insert("_nats.ver".into(), VERSION.into());
     metadata.insert("_nats.level".into(), API_LEVEL.to_string());
 }
@@ -49,6 +49,11 @@ pub(super) fn make_shown(metadata: &mut Metadata) {
 /// them.
 pub(super) fn denied_patterns(metadata: &Metadata) -> Option<&str> {
     metadata.get(DENIED_KEY).map(String::as_str)
+}
+
+/// Removes the [denied patterns](denied_patterns), which no client gets to see.
+pub(super) fn remove_denials(metadata: &mut Metadata) {
+    metadata.remove(DENIED_KEY);
 }
 
 /// Adds to the [denied patterns](denied_patterns).

@@ -135,9 +135,16 @@ impl StreamConfig {
         level::deny(&mut self.metadata, patterns);
     }
 
+    /// Returns a copy without the [denied patterns](Self::denied_patterns).
+    pub(crate) fn without_denials(&self) -> Self {
+        let mut config = self.clone();
+        level::remove_denials(&mut config.metadata);
+        config
+    }
+
     /// Returns whether a client sees no difference between two configurations.
     pub(crate) fn looks_like(&self, other: &Self) -> bool {
-        self.for_response() == other.for_response()
+        self.without_denials() == other.without_denials()
     }
 
     /// Returns a copy with the metadata that responses have.

@@ -21,8 +21,9 @@ const STEPS_MAX: usize = 500_000;
 /// Most streams in a chain of copies whose subjects are looked up.
 const DEPTH_MAX: usize = 16;
 
-/// Starts of the two refusals, each of which several checks give.
+/// Starts of the refusals, each of which several checks give.
 const WRITES: &str = "the stream would write to";
+const TAKES: &str = "the stream needs narrower subjects or filters than";
 const TOO_WIDE: &str = "the consumer needs a narrower filter than";
 
 /// Search for a pattern with denied subjects, which is its error. That is empty if the search has
@@ -202,16 +203,24 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Returns the patterns in the list of a stream that are also denied to the requester.
-    fn still_denied<'c>(&mut self, config: &'c StreamConfig) -> Vec<&'c str> {
-        let patterns = config.denied_patterns().into_iter();
-        let patterns = patterns.flat_map(str::split_ascii_whitespace);
-        Vec::from_iter(patterns.filter(|it| {
-            // The usual deny of `$SYS.>` overlaps each pattern that begins with a wildcard.
-            self.is_concerned(it.as_bytes()).map_or(true, |is_denied| {
-                is_denied && (it.starts_with('$') || self.denials.withholds_ordinary(it.as_bytes()))
-            })
-        }))
+    /// Gives `new` the part of the list of `old` that is also denied to the requester.
+    fn keep_list(&mut self, old: &StreamConfig, new: &mut StreamConfig) -> Outcome {
+        let own = self.denials.subscribe_patterns();
+        let own = BTreeSet::from_iter(own.split_ascii_whitespace().map(str::as_bytes));
+        let listed = old.denied_patterns().unwrap_or_default();
+        let mut kept = BTreeSet::new();
+        for pattern in listed.split_ascii_whitespace().map(str::as_bytes) {
+            if own.contains(pattern) {
+                kept.insert(pattern.to_vec());
+                continue;
+            }
+            for other in &own {
+                self.step(pattern, 1 + other.len() / 32)?;
+                kept.extend(intersection(pattern, other));
+            }
+        }
+        new.deny(&String::from_utf8_lossy(&Vec::from_iter(kept).join(&b' ')));
+        Ok(())
     }
 }
 
@@ -306,8 +315,8 @@ pub(crate) fn admit_stream(account: &Account, denials: &Denials, request: &mut R
     let added = Vec::from_iter(new.subjects.iter().filter(|it| !known.contains(it)));
     if let Some(old) = old.filter(|it| added.is_empty() && it.origins().eq(new.origins())) {
         // The stream of another user gains no list, and the requester cannot lift its own one.
-        new.deny(&search.still_denied(old).join(" "));
-        return search.conclude(Ok(()), "", "");
+        let kept = search.keep_list(old, new);
+        return search.conclude(kept, TAKES, "subscribe");
     }
     if let forbidden @ Err(_) = search.written(new) {
         return search.conclude(forbidden, WRITES, "publish");
@@ -317,11 +326,7 @@ pub(crate) fn admit_stream(account: &Account, denials: &Denials, request: &mut R
         false => search.taken(new, &added),
     };
     new.deny(&denials.subscribe_patterns());
-    search.conclude(
-        taken,
-        "the stream needs narrower subjects or filters than",
-        "subscribe",
-    )
+    search.conclude(taken, TAKES, "subscribe")
 }
 
 /// Returns whether a stream is like those that the first session of any device creates.

@@ -340,7 +340,7 @@ impl Backups {
             client: &caller.client,
             state: &state,
         });
-        Ok(json!({ "config": **contents.config(), "state": state }))
+        Ok(json!({ "config": contents.config().without_denials(), "state": state }))
     }
 
     /// Handles the answer to a chunk.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use gnatsd_core::link::denials::{Denials, MARK_START};
 use num_bigint::BigInt;
 use serde::Deserialize;
 
@@ -78,9 +79,13 @@ pub(super) fn check_increment(
     )
 }
 
-/// Returns the field `val` of a counter's payload, in the form that ends an acknowledgement.
-pub(super) fn answer_field(payload: &[u8]) -> Vec<u8> {
-    [b",", &payload[1..payload.len() - 1]].concat()
+/// Returns the field `val` of a counter's `record`, in the form that ends an acknowledgement. It is
+/// empty if the headers of the increment, as they were `sent`, deny the subject to its publisher.
+pub(super) fn answer_field(record: &Record, sent: &[u8]) -> Vec<u8> {
+    match Denials::parse(sent).is_some_and(|it| it.withholds(record.subject, b"")) {
+        true => Vec::new(),
+        false => [b",", &record.payload[1..record.payload.len() - 1]].concat(),
+    }
 }
 
 impl Counter {
@@ -111,10 +116,10 @@ impl Counter {
         refuse_if(fields.increment.is_empty(), ApiError::INCREMENT_MISSING)?;
         let mut buffer = Vec::new();
         // The totals of the sources are never taken from a message that arrives.
-        let dropped = ["Nats-Counter-Sources:", "Nats-Incr:"];
+        let dropped = ["Nats-Counter-Sources:", MARK_START, "Nats-Incr:"];
         let mut headers = if fields.source.is_empty() {
             self.total += integer(fields.increment)?;
-            Headers::copy(&mut buffer, record.headers, &dropped[..1])
+            Headers::copy(&mut buffer, record.headers, &dropped[..2])
         } else {
             let change = self.follow_source(fields.source, total_in(record.payload)?)?;
             Headers::copy(&mut buffer, record.headers, &dropped).text("Incr", change.to_string())

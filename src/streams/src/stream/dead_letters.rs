@@ -142,6 +142,7 @@ async fn store(
         contents.config().allow_msg_counter,
         refusal("it stores only counters"),
     )?;
+    intake.check_renaming(letters.subject.as_bytes(), b"")?;
     refuse_if(
         !contents
             .receipts()

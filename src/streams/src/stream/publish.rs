@@ -92,7 +92,8 @@ impl Intake {
         self.republish = republish.and_then(|rule| rule.compile().ok());
         let patterns = config.denied_patterns();
         self.denials = patterns.map(|it| Box::new(Denials::withholding(it)));
-        if !config.allow_atomic {
+        // An open batch can have a denied message, which must not be published again.
+        if !config.allow_atomic || self.denials.is_some() && self.republish.is_some() {
             self.batches = OpenBatches::default();
         }
         if !config.allow_batched {
@@ -140,7 +141,9 @@ impl Intake {
         }
         let subject = self.transformed(message.subject, &mut buffers.subject);
         let record = contents.next_record(subject, message.headers, message.payload);
-        let result = if message.reply.starts_with(api::subjects::ACK.as_bytes()) {
+        let result = if let Err(error) = self.check_renaming(message.subject, message.headers) {
+            Err(error.into())
+        } else if message.reply.starts_with(api::subjects::ACK.as_bytes()) {
             Box::pin(self.accept_delivery(contents, committer, message)).await
         } else if contents.config().allow_batched
             && let Some(label) = fast_batches::find_label(message)
@@ -196,14 +199,27 @@ impl Intake {
         }
     }
 
-    /// Returns whether a message is denied to the user who has defined the stream. This matters for
-    /// those that come on none of its subjects, because the request could not show them.
+    /// Returns whether a message is denied to the user who has defined the stream.
     #[inline]
     pub(super) fn is_denied(&self, subject: &[u8], headers: &[u8]) -> bool {
         self.denials.as_ref().is_some_and(|it| {
             self.account.runtime().charge(it.work());
             it.withholds(subject, headers)
         })
+    }
+
+    /// Checks that the rules of the stream rename no denied message. One can be on its way while an
+    /// update removes its subject and adds these rules.
+    #[inline]
+    pub(super) fn check_renaming(&self, subject: &[u8], headers: &[u8]) -> Result<(), ApiError> {
+        match self.denials.is_some() && self.has_rules() && self.is_denied(subject, headers) {
+            true => Err(ApiError::store_failed("its subject has left the stream")),
+            false => Ok(()),
+        }
+    }
+
+    fn has_rules(&self) -> bool {
+        self.transform.is_some() || self.republish.is_some()
     }
 
     async fn accept<'a>(
@@ -242,10 +258,9 @@ impl Intake {
     ) -> Result<Accepted, Failure> {
         let config = contents.config();
         contents.runtime().charge(2 * config.subjects.len());
-        let has_rules =
-            self.transform.is_some() || self.republish.is_some() || !config.sources.is_empty();
         refuse_if(
-            has_rules
+            self.has_rules()
+                || !config.sources.is_empty()
                 || self.is_denied(message.subject, message.headers)
                 || config
                     .subjects
@@ -299,6 +314,7 @@ impl Intake {
     ) -> Result<Accepted, Failure> {
         let mut counter = Counter::load(contents, record.subject).await?;
         let counted = counter.add(&record, contents).await?;
+        let sent = record.headers;
         let mut record = Record {
             headers: &counted.headers,
             payload: &counted.payload,
@@ -310,7 +326,7 @@ impl Intake {
         self.store(contents, committer, record).await?;
         Ok(Accepted::Described(
             record.sequence,
-            counters::answer_field(record.payload),
+            counters::answer_field(&record, sent),
         ))
     }
 
@@ -362,7 +378,7 @@ impl Intake {
             if contents.config().allow_msg_counter {
                 chain_total(contents, committer, &mut record);
                 if index + 1 == staged.len() {
-                    fields.extend(counters::answer_field(record.payload));
+                    fields.extend(counters::answer_field(&record, &staged[index].headers));
                 }
             }
             if contents.runtime().mutant() == Some(Mutant::HalfBatch) {

@@ -26,6 +26,7 @@ pub(crate) const INTERNAL_LIMITS: ParseLimits = ParseLimits {
     payload_bytes_max: -1,
     headers: true,
     schedules: true,
+    increments: true,
 };
 
 /// The internal clients of a shard.

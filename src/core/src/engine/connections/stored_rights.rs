@@ -14,6 +14,7 @@ use crate::link::denials::{Denials, Power, denies_message, is_from_session};
 use crate::permissions::Permissions;
 use crate::permissions::copies::is_for_sessions;
 use crate::proto::Publish;
+use crate::proto::headers::{has_field, may_increment};
 use crate::proto::route::split_stream_reply;
 use crate::proto::schedule::{Use, may_name_subjects};
 use crate::proto::server_headers::without_foreign_schedule;
@@ -37,7 +38,7 @@ impl Connection {
 
     fn is_about_streams(&self, subject: &[u8], publish: &Publish<'_>) -> bool {
         let (headers, payload) = publish.body.split_at(publish.header_bytes().len());
-        self.client.has_denials && Power::of(subject, payload).is_some()
+        self.client.has_denials && (Power::of(subject, payload).is_some() || may_increment(headers))
             || !headers.is_empty() && may_name_subjects(headers)
     }
 
@@ -134,9 +135,10 @@ impl Connections {
             None => peer.permissions().map(|it| &**it),
         };
         // A delivery shows the headers that its message was stored with, and no stream obeys them.
-        let changed = match split_stream_reply(reply) {
-            Some(_) => None,
-            None => {
+        let is_delivery = split_stream_reply(reply).is_some();
+        let changed = match is_delivery {
+            true => None,
+            false => {
                 without_foreign_schedule(headers, |usage, it| peer.may_schedule(lists, usage, it))
             }
         };
@@ -145,7 +147,12 @@ impl Connections {
         let is_exempt = |power: &Power| {
             peer.is_for_session(reply) || *power == Power::Pulls && is_from_session(reply)
         };
-        let power = Power::of(subject, payload).filter(|it| !is_exempt(it));
+        // The answer to an increment, or to the end of its batch, has the total of its counter.
+        let gets_total = !is_delivery
+            && may_increment(headers)
+            && (!reply.is_empty() || has_field(headers, &["Nats-Batch-Id"]));
+        let power = Power::of(subject, payload).or(gets_total.then_some(Power::Reads));
+        let power = power.filter(|it| !is_exempt(it));
         let denials = lists
             .zip(power)
             .and_then(|(it, power)| Denials::of(it, power, reply));

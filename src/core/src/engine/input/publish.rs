@@ -246,7 +246,7 @@ impl<'a> Publishes<'a> {
         let (op_len, headers_len) = (self.op.len(), message.headers_len);
         let line_len = op_len - message.body_len - 2;
         let count = count_repeats(self.op, line_len, input, count_max);
-        match proto::trace::may_be_traced(headers_len) {
+        match proto::may_need_checks(headers_len, self.limits) {
             true => count_delivered(
                 &input[..count * op_len],
                 [op_len, line_len, headers_len],

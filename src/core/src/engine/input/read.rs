@@ -373,6 +373,7 @@ impl Engine {
             payload_bytes_max: connection.payload_bytes_max(&cx.config.limits),
             headers: connection.client.headers,
             schedules: !connection.has_permissions(),
+            increments: !connection.client.has_denials,
         };
         (
             limits,
