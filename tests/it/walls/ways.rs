@@ -376,13 +376,22 @@ fn counter(scene: &mut Scene) {
         assert!(!shows(&answer, "error"));
         assert_eq!(shows(&answer, "val"), subject == "c.open", "{subject}");
     }
+    let start = "Nats-Batch-Id: other\r\nNats-Batch-Sequence:";
+    let (owner, reader) = (&mut scene.owner, &mut scene.reader);
+    let fields = format!("{start} 1\r\nNats-Incr:1\r\n");
+    owner.send("c.secret", &owner.inbox.clone(), &fields, "");
+    owner.raw.message();
+    let fields = format!("{start} 2\r\nNats-Batch-Commit: eob\r\n");
+    reader.send("c.open", &reader.inbox.clone(), &fields, "");
+    let answer = reader.raw.message();
+    assert!(shows(&answer, r#""count":1"#) && !shows(&answer, "val"));
     let get = json!({"last_by_subj": "c.open"});
     let stored = scene.owner.expect_success("STREAM.MSG.GET.C", get);
     let headers = BASE64.encode(b"NATS/1.0\r\nNats-Incr:1\r\n\r\n");
     assert_eq!(stored["message"]["hdrs"], headers);
     let owner = &mut scene.owner;
     owner.send("c.secret", &owner.inbox.clone(), "Nats-Incr:1\r\n", "");
-    assert!(shows(&owner.raw.message(), r#""val":"4""#));
+    assert!(shows(&owner.raw.message(), r#""val":"5""#));
 }
 
 fn backup(scene: &mut Scene) {

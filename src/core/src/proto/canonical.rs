@@ -4,7 +4,7 @@
 //! They return `None` for all other input, including errors and trace-only messages. The general
 //! parser gives the same result for everything that they accept.
 
-use super::headers::may_increment;
+use super::headers::may_get_total;
 use super::op::{Headers, Publish};
 use super::parser::ParseLimits;
 use super::schedule::may_name_subjects;
@@ -113,7 +113,7 @@ pub(crate) fn needs_checks(body: &[u8], headers_len: usize, limits: &ParseLimits
 fn search(headers: &[u8], accepts_schedules: bool, accepts_increments: bool) -> bool {
     // Only a connection with permissions has a deny list.
     !accepts_schedules
-        && (may_name_subjects(headers) || !accepts_increments && may_increment(headers))
+        && (may_name_subjects(headers) || !accepts_increments && may_get_total(headers))
         || asks_for_trace(headers)
 }
 

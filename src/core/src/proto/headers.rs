@@ -105,11 +105,14 @@ pub fn has_field(text: &[u8], names: &[&str]) -> bool {
         .any(|(name, _)| (names.iter()).any(|it| name.eq_ignore_ascii_case(it.as_bytes())))
 }
 
-/// Returns whether a stream could take a message with this `block` for the increment of a counter.
+/// Returns whether a stream could answer a message with this `block` with the total of a counter.
+/// That is an increment, or the end of a batch that is no message itself. Neither is stored as it is.
 #[inline(never)]
-pub(crate) fn may_increment(block: &[u8]) -> bool {
-    const NAME: &str = "Nats-Incr";
-    memmem::find(block, NAME.as_bytes()).is_some() && has_field(block, &[NAME])
+pub(crate) fn may_get_total(block: &[u8]) -> bool {
+    let has = |text: &str| memmem::find(block, text.as_bytes()).is_some();
+    let is_end = |(name, value): (&[u8], &[u8])| name == b"Nats-Batch-Commit" && value == b"eob";
+    has("Nats-Incr") && has_field(block, &["Nats-Incr"])
+        || has("eob") && possible_fields(block).chain(fields(block)).any(is_end)
 }
 
 #[cfg(test)]

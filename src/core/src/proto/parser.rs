@@ -32,7 +32,8 @@ pub struct ParseLimits {
     pub headers: bool,
     /// Whether the fast parsers accept the headers of a schedule. Permissions must see them first.
     pub schedules: bool,
-    /// Whether they accept the increment of a counter. A deny list must see it first.
+    /// Whether they accept a message whose answer can have the total of a counter. A deny list must
+    /// see it first.
     pub increments: bool,
 }
 

@@ -80,7 +80,7 @@ pub(super) fn check_increment(
 }
 
 /// Returns the field `val` of a counter's `record`, in the form that ends an acknowledgement. It is
-/// empty if the headers of the increment, as they were `sent`, deny the subject to its publisher.
+/// empty if the headers of the answered message, as they were `sent`, deny the subject.
 pub(super) fn answer_field(record: &Record, sent: &[u8]) -> Vec<u8> {
     match Denials::parse(sent).is_some_and(|it| it.withholds(record.subject, b"")) {
         true => Vec::new(),

@@ -162,7 +162,8 @@ impl Intake {
         {
             match self.stage(contents, committer, record, &mut buffers.headers) {
                 Ok(Some(batch)) => {
-                    Box::pin(self.accept_batch(contents, committer, id, batch.messages())).await
+                    let end = [id, message.headers];
+                    Box::pin(self.accept_batch(contents, committer, end, batch.messages())).await
                 }
                 Ok(None) => Ok(Accepted::Staged),
                 Err(error) => Err(error.into()),
@@ -356,7 +357,7 @@ impl Intake {
         &self,
         contents: &mut Contents,
         committer: &mut Committer,
-        id: &[u8],
+        [id, end_headers]: [&[u8]; 2],
         staged: &[Staged],
     ) -> Result<Accepted, Failure> {
         let batch = CheckedBatch::new(contents, staged).await?;
@@ -378,7 +379,7 @@ impl Intake {
             if contents.config().allow_msg_counter {
                 chain_total(contents, committer, &mut record);
                 if index + 1 == staged.len() {
-                    fields.extend(counters::answer_field(&record, &staged[index].headers));
+                    fields.extend(counters::answer_field(&record, end_headers));
                 }
             }
             if contents.runtime().mutant() == Some(Mutant::HalfBatch) {

@@ -14,7 +14,7 @@ use crate::link::denials::{Denials, Power, denies_message, is_from_session};
 use crate::permissions::Permissions;
 use crate::permissions::copies::is_for_sessions;
 use crate::proto::Publish;
-use crate::proto::headers::{has_field, may_increment};
+use crate::proto::headers::may_get_total;
 use crate::proto::route::split_stream_reply;
 use crate::proto::schedule::{Use, may_name_subjects};
 use crate::proto::server_headers::without_foreign_schedule;
@@ -38,7 +38,7 @@ impl Connection {
 
     fn is_about_streams(&self, subject: &[u8], publish: &Publish<'_>) -> bool {
         let (headers, payload) = publish.body.split_at(publish.header_bytes().len());
-        self.client.has_denials && (Power::of(subject, payload).is_some() || may_increment(headers))
+        self.client.has_denials && (Power::of(subject, payload).is_some() || may_get_total(headers))
             || !headers.is_empty() && may_name_subjects(headers)
     }
 
@@ -147,10 +147,7 @@ impl Connections {
         let is_exempt = |power: &Power| {
             peer.is_for_session(reply) || *power == Power::Pulls && is_from_session(reply)
         };
-        // The answer to an increment, or to the end of its batch, has the total of its counter.
-        let gets_total = !is_delivery
-            && may_increment(headers)
-            && (!reply.is_empty() || has_field(headers, &["Nats-Batch-Id"]));
+        let gets_total = !is_delivery && !reply.is_empty() && may_get_total(headers);
         let power = Power::of(subject, payload).or(gets_total.then_some(Power::Reads));
         let power = power.filter(|it| !is_exempt(it));
         let denials = lists
