@@ -97,7 +97,7 @@ fn parse_tail<'a>(
 #[inline(always)]
 pub(crate) fn may_need_checks(headers_len: usize, limits: &ParseLimits) -> bool {
     // No block that is too short for a trace has all fields of a schedule.
-    may_be_traced(headers_len) || headers_len > 0 && !limits.increments
+    may_be_traced(headers_len) || headers_len > 0 && limits.checks_totals
 }
 
 /// Returns whether the `headers_len` bytes of headers at the start of `body` need the general path.
@@ -106,14 +106,13 @@ pub(crate) fn needs_checks(body: &[u8], headers_len: usize, limits: &ParseLimits
     may_need_checks(headers_len, limits)
         && body
             .get(..headers_len)
-            .is_some_and(|it| search(it, limits.schedules, limits.increments))
+            .is_some_and(|it| search(it, limits.schedules, limits.checks_totals))
 }
 
 #[inline(never)]
-fn search(headers: &[u8], accepts_schedules: bool, accepts_increments: bool) -> bool {
+fn search(headers: &[u8], accepts_schedules: bool, checks_totals: bool) -> bool {
     // Only a connection with permissions has a deny list.
-    !accepts_schedules
-        && (may_name_subjects(headers) || !accepts_increments && may_get_total(headers))
+    !accepts_schedules && (may_name_subjects(headers) || checks_totals && may_get_total(headers))
         || asks_for_trace(headers)
 }
 

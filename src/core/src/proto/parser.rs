@@ -32,9 +32,9 @@ pub struct ParseLimits {
     pub headers: bool,
     /// Whether the fast parsers accept the headers of a schedule. Permissions must see them first.
     pub schedules: bool,
-    /// Whether they accept a message whose answer can have the total of a counter. A deny list must
-    /// see it first.
-    pub increments: bool,
+    /// Whether the fast parsers leave out a message whose answer can have the total of a counter. A
+    /// deny list must see it first.
+    pub checks_totals: bool,
 }
 
 /// Result of parsing the start of a receive buffer.

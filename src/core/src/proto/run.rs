@@ -340,7 +340,7 @@ mod tests {
         payload_bytes_max: 1024,
         headers: true,
         schedules: true,
-        increments: true,
+        checks_totals: false,
     };
 
     fn equal(bytes: &[u8], count: usize, gap: usize, tail: usize) -> Option<Run<'_>> {

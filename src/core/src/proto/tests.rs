@@ -10,7 +10,7 @@ const LIMITS: ParseLimits = ParseLimits {
     payload_bytes_max: 100,
     headers: true,
     schedules: true,
-    increments: true,
+    checks_totals: false,
 };
 
 /// Parses `input` and returns a description of each operation, followed by the error, if any.

@@ -18,7 +18,7 @@ const LIMITS: ParseLimits = ParseLimits {
     payload_bytes_max: 1 << 20,
     headers: true,
     schedules: true,
-    increments: true,
+    checks_totals: false,
 };
 const ROUTE_OPENING: &[u8] = b"CONNECT {\"name\":\"P\",\"headers\":true}\r\n\
     INFO {\"server_id\":\"P\",\"proto\":2,\"headers\":true}\r\nRS+ A a.>\r\nRS+ A a.q q 1\r\n";

@@ -10,7 +10,7 @@ const LIMITS: ParseLimits = ParseLimits {
     payload_bytes_max: 1 << 20,
     headers: true,
     schedules: true,
-    increments: true,
+    checks_totals: false,
 };
 /// Number of operations in the input buffer, roughly what one read from a busy publisher returns.
 const OPS: usize = 1000;

@@ -26,7 +26,7 @@ pub(crate) const INTERNAL_LIMITS: ParseLimits = ParseLimits {
     payload_bytes_max: -1,
     headers: true,
     schedules: true,
-    increments: true,
+    checks_totals: false,
 };
 
 /// The internal clients of a shard.

@@ -348,7 +348,9 @@ impl Engine {
                 if !self.parts.connections[key].is_active() {
                     break;
                 }
-                (limits, may_publish) = self.parser_state(key);
+                if at < input.len() {
+                    (limits, may_publish) = self.parser_state(key);
+                }
             }
             if self.parts.cx.quota.is_spent(edge) {
                 break;
@@ -373,7 +375,7 @@ impl Engine {
             payload_bytes_max: connection.payload_bytes_max(&cx.config.limits),
             headers: connection.client.headers,
             schedules: !connection.has_permissions(),
-            increments: !connection.client.has_denials,
+            checks_totals: connection.client.has_denials,
         };
         (
             limits,
