@@ -106,7 +106,7 @@ pub fn has_field(text: &[u8], names: &[&str]) -> bool {
 }
 
 /// Returns whether a stream could answer a message with this `block` with the total of a counter.
-/// That is an increment, or the end of a batch that is no message itself. Neither is stored as it is.
+/// That is an increment, or the end of a batch that is not stored itself.
 #[inline(never)]
 pub(crate) fn may_get_total(block: &[u8]) -> bool {
     let has = |text: &str| memmem::find(block, text.as_bytes()).is_some();

@@ -1,4 +1,4 @@
-//! The level of the API, and the keys that the server keeps in the metadata of streams and consumers.
+//! The level of the API, and the server's own keys in the metadata of streams and consumers.
 
 use std::collections::BTreeMap;
 
