@@ -125,7 +125,8 @@ impl StreamConfig {
         self.mirror.iter().chain(&self.sources)
     }
 
-    /// Returns the patterns whose messages the stream must not copy. Blanks separate them.
+    /// Returns the patterns that were denied to the user who has defined the stream. It neither
+    /// copies nor renames their messages. Blanks separate them.
     pub(crate) fn denied_patterns(&self) -> Option<&str> {
         level::denied_patterns(&self.metadata)
     }

@@ -21,9 +21,9 @@ const STEPS_MAX: usize = 500_000;
 /// Most streams in a chain of copies whose subjects are looked up.
 const DEPTH_MAX: usize = 16;
 
-/// Starts of the refusals, each of which several checks give.
+/// Start of the refusal for a destination that is denied for publishing.
 const WRITES: &str = "the stream would write to";
-const TAKES: &str = "the stream needs narrower subjects or filters than";
+/// Start of the refusal for a consumer whose filter has subjects that are denied for subscribing.
 const TOO_WIDE: &str = "the consumer needs a narrower filter than";
 
 /// Search for a pattern with denied subjects, which is its error. That is empty if the search has
@@ -203,13 +203,14 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Gives `new` the part of the list of `old` that is also denied to the requester.
-    fn keep_list(&mut self, old: &StreamConfig, new: &mut StreamConfig) -> Outcome {
+    /// Copies the [denied patterns](StreamConfig::denied_patterns) of a stream into its updated
+    /// configuration, without the subjects that the requester may get.
+    fn keep_denied_patterns(&mut self, old: &StreamConfig, new: &mut StreamConfig) -> Outcome {
         let own = self.denials.subscribe_patterns();
-        let own = BTreeSet::from_iter(own.split_ascii_whitespace().map(str::as_bytes));
+        let own = BTreeSet::from_iter(own.split_terminator(' ').map(str::as_bytes));
         let listed = old.denied_patterns().unwrap_or_default();
         let mut kept = BTreeSet::new();
-        for pattern in listed.split_ascii_whitespace().map(str::as_bytes) {
+        for pattern in listed.split_terminator(' ').map(str::as_bytes) {
             if own.contains(pattern) {
                 kept.insert(pattern.to_vec());
                 continue;
@@ -295,8 +296,8 @@ pub(crate) fn admit_restored(
     Ok(())
 }
 
-/// Checks that a request defines no stream that takes in or writes a denied subject, and gives the
-/// stream the list for the messages of its origins.
+/// Checks that a request defines no stream that takes in or writes a denied subject. Adds the
+/// requester's [denied patterns](StreamConfig::denied_patterns) to the configuration in it.
 pub(crate) fn admit_stream(account: &Account, denials: &Denials, request: &mut Request) -> Checked {
     let (old, new) = match request {
         Request::StreamCreate(it) if denials.may_be_of_session() && is_for_sessions(&it.config) => {
@@ -313,23 +314,26 @@ pub(crate) fn admit_stream(account: &Account, denials: &Denials, request: &mut R
     let old = old.as_deref().filter(|old| has_same_rules(old, new));
     let known = BTreeSet::from_iter(old.iter().flat_map(|it| &it.subjects));
     let added = Vec::from_iter(new.subjects.iter().filter(|it| !known.contains(it)));
-    if let Some(old) = old.filter(|it| added.is_empty() && it.origins().eq(new.origins())) {
+    let outcome = match old.filter(|it| added.is_empty() && it.origins().eq(new.origins())) {
         // The stream of another user gains no list, and the requester cannot lift its own one.
-        let kept = search.keep_list(old, new);
-        return search.conclude(kept, TAKES, "subscribe");
-    }
-    if let forbidden @ Err(_) = search.written(new) {
-        return search.conclude(forbidden, WRITES, "publish");
-    }
-    let taken = match has_rules(new) {
-        true => search.taken(new, &Vec::from_iter(&new.subjects)),
-        false => search.taken(new, &added),
+        Some(old) => search.keep_denied_patterns(old, new),
+        None => {
+            if let forbidden @ Err(_) = search.written(new) {
+                return search.conclude(forbidden, WRITES, "publish");
+            }
+            let taken = match has_rules(new) {
+                true => search.taken(new, &Vec::from_iter(&new.subjects)),
+                false => search.taken(new, &added),
+            };
+            new.deny(&denials.subscribe_patterns());
+            taken
+        }
     };
-    new.deny(&denials.subscribe_patterns());
-    search.conclude(taken, TAKES, "subscribe")
+    let start = "the stream needs narrower subjects or filters than";
+    search.conclude(outcome, start, "subscribe")
 }
 
-/// Returns whether a stream is like those that the first session of any device creates.
+/// Returns whether a stream has the form of those that the server creates for MQTT sessions.
 fn is_for_sessions(config: &StreamConfig) -> bool {
     config.name.starts_with("$MQTT_")
         && config.subjects.iter().all(|it| it.starts_with("$MQTT."))

@@ -80,9 +80,9 @@ pub(super) fn check_increment(
 }
 
 /// Returns the field `val` of a counter's `record`, in the form that ends an acknowledgement. It is
-/// empty if the headers of the answered message, as they were `sent`, deny the subject.
-pub(super) fn answer_field(record: &Record, sent: &[u8]) -> Vec<u8> {
-    match Denials::parse(sent).is_some_and(|it| it.withholds(record.subject, b"")) {
+/// empty if the deny list in the headers of the publisher's request has the counter's subject.
+pub(super) fn answer_field(record: &Record, request_headers: &[u8]) -> Vec<u8> {
+    match Denials::parse(request_headers).is_some_and(|it| it.withholds(record.subject, b"")) {
         true => Vec::new(),
         false => [b",", &record.payload[1..record.payload.len() - 1]].concat(),
     }
@@ -115,7 +115,8 @@ impl Counter {
         let fields = PublishHeaders::parse(record.headers);
         refuse_if(fields.increment.is_empty(), ApiError::INCREMENT_MISSING)?;
         let mut buffer = Vec::new();
-        // The totals of the sources are never taken from a message that arrives.
+        // The totals of the sources are never taken from a message that arrives, and the deny
+        // list of a publisher is not stored.
         let dropped = ["Nats-Counter-Sources:", MARK_START, "Nats-Incr:"];
         let mut headers = if fields.source.is_empty() {
             self.total += integer(fields.increment)?;

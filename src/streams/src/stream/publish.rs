@@ -219,6 +219,7 @@ impl Intake {
         }
     }
 
+    /// Returns whether the stream has a `subject_transform` or a `republish`.
     fn has_rules(&self) -> bool {
         self.transform.is_some() || self.republish.is_some()
     }
@@ -353,6 +354,7 @@ impl Intake {
     /// Checks a complete atomic batch, and stores all of its messages.
     ///
     /// The turn handles nothing else meanwhile, so no reader and no commit gets a part of them.
+    /// `end_headers` are those of the message that ends the batch, and gets the answer.
     async fn accept_batch(
         &self,
         contents: &mut Contents,
@@ -576,7 +578,8 @@ impl Intake {
         Ok(size > 0 && contents.config().discard == Discard::New)
     }
 
-    /// Calls [`store`] with the stream's rule for `republish`.
+    /// Stores a message that has passed its checks, and publishes it again if the stream has a
+    /// `republish`.
     #[inline(always)]
     fn store<'a>(
         &'a self,
