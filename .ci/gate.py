@@ -60,6 +60,13 @@ def suite(name: str, *runs: str, places: int = 1, before: str = "", server: str 
     return Job(name, WAITS, commands, ("release", "tools"), places, only_with=f"{SUITES}/{programs[0][0]}")
 
 
+def group(name: str) -> Job:
+    """Returns a job that runs one group of the scripts in SUITES that reproduce former faults."""
+    lines = [f"python3 -B {SUITES}/review/groups.py {name} {SERVER} {extra}" for extra in BOTH]
+    return Job(name, WAITS, "\n".join(["source target/tools/peers", *lines]), ("release", "tools"),
+               only_with=f"{SUITES}/review/groups.py")
+
+
 JOBS = [
     Job("format", COMPUTES, """
         cargo fmt --all -- --check
@@ -152,9 +159,10 @@ JOBS = [
         f"for script in $(ls {SUITES}/review/parity7/*.py | grep -Ev '/(lib|ocsp_peer|resolver_cache).py'); do "
         f'python3 -B "$script" {SERVER} {extra}; done' for extra in BOTH),
         ("release", "tools"), only_with=f"{SUITES}/review/parity7/lib.py"),
-    Job("walls", WAITS, "source target/tools/peers\n" + "\n".join(
-        f"python3 -B {SUITES}/review/groups.py walls {SERVER} {extra}" for extra in BOTH),
-        ("release", "tools"), only_with=f"{SUITES}/review/groups.py"),
+    group("walls"),
+    group("files"),
+    Job("compare-files", WAITS, f"python3 -B tests/clients/configuration/compare.py {SERVER} target/tools/nats-server",
+        ("release", "tools")),
     suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
           before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
     script("failover", "failover"),

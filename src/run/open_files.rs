@@ -26,7 +26,7 @@ pub(super) fn log_open_files_limit(options: &Options) {
     let Some(limit) = getrlimit(Resource::Nofile).current else {
         return debug!("The number of open files is not limited");
     };
-    let clients = u64::try_from(options.max_connections).unwrap_or(u64::MAX);
+    let clients = options.max_connections as u64;
     if limit < clients.min(CLIENTS_ENOUGH) {
         warn!("The limit of {limit} open files allows fewer clients than max_connections");
     } else {

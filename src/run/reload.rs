@@ -267,15 +267,16 @@ impl Server {
         if let Some(resolver) = &self.resolver {
             rollout = resolver.reload(&prepared.accounts, rollout);
         }
-        match usize::try_from(self.options.max_connections) {
-            Ok(max) if old.max_connections != self.options.max_connections => surplus::close_after(
-                rollout,
-                &shards[..self.shards.clients],
-                &self.move_lock,
-                max,
-            ),
-            _ => rollout,
+        let max = self.options.max_connections;
+        if old.max_connections == max {
+            return rollout;
         }
+        surplus::close_after(
+            rollout,
+            &shards[..self.shards.clients],
+            &self.move_lock,
+            max,
+        )
     }
 
     /// Abandons a reload that timed out while reading its files. Any late result is ignored.

@@ -31,17 +31,11 @@ pub(super) struct Opt<T: 'static> {
     /// Whether the value is a duration. If so, an unquoted number with a suffix, such as `2m`,
     /// triggers a warning.
     pub(super) is_duration: bool,
-    /// Whether an invalid value causes a warning instead of an error. This is for options that
-    /// earlier versions have ignored, and that restrict nobody.
-    pub(super) ignores_invalid: bool,
-    /// Returns whether a value means that the option is not set. Templates write such values, for
-    /// example `""`. The entry is then treated as absent, so it does not replace an earlier one.
-    pub(super) is_unset: fn(&Value) -> bool,
-    /// The warning if such a value comes from a variable, because that is probably a mistake.
+    /// Whether an empty string reaches the effect, which may refuse it. For other options it means
+    /// "not set". This is for options whose absence could remove a login, TLS or a restriction.
+    pub(super) needs_value: bool,
+    /// The warning if an empty variable leaves the option unset.
     pub(super) if_unset_by_variable: Option<&'static str>,
-    /// Resolves the keys nested in this option, if it is a block. When set, repeated occurrences of
-    /// the block are merged.
-    pub(super) inside: Option<NameOf>,
     /// When a change to this option takes effect in a running server.
     pub(super) change: Change,
     pub(super) effect: Effect<T>,
@@ -60,10 +54,8 @@ impl<T> Opt<T> {
         example: "",
         is_secret: false,
         is_duration: false,
-        ignores_invalid: false,
-        is_unset: |_| false,
+        needs_value: false,
         if_unset_by_variable: None,
-        inside: None,
         change: Change::Restart,
         effect: Effect::Unsupported,
         #[cfg(test)]
@@ -74,13 +66,10 @@ impl<T> Opt<T> {
     pub(super) fn key(&self) -> Key {
         Key {
             names: self.keys,
-            is_unset: self.is_unset,
+            needs_value: self.needs_value,
             if_unset_by_variable: self.if_unset_by_variable,
-            inside: self.inside,
             is_simple: matches!(self.effect, Effect::Set(_)),
             is_unsupported: matches!(self.effect, Effect::Unsupported),
-            is_secret: self.is_secret,
-            ignores_invalid: self.ignores_invalid,
         }
     }
 }
@@ -90,20 +79,14 @@ impl<T> Opt<T> {
 pub(super) struct Key {
     /// See [`Opt::keys`].
     pub(super) names: &'static [&'static str],
-    /// See [`Opt::is_unset`].
-    pub(super) is_unset: fn(&Value) -> bool,
+    /// See [`Opt::needs_value`].
+    pub(super) needs_value: bool,
     /// See [`Opt::if_unset_by_variable`].
     pub(super) if_unset_by_variable: Option<&'static str>,
-    /// See [`Opt::inside`].
-    pub(super) inside: Option<NameOf>,
     /// Whether the effect is [`Effect::Set`].
     pub(super) is_simple: bool,
     /// Whether the effect is [`Effect::Unsupported`].
     pub(super) is_unsupported: bool,
-    /// See [`Opt::is_secret`].
-    pub(super) is_secret: bool,
-    /// See [`Opt::ignores_invalid`].
-    pub(super) ignores_invalid: bool,
 }
 
 /// Looks up a key by one of its names, ignoring case.
@@ -139,11 +122,7 @@ pub(super) enum Effect<T: 'static> {
     Missing(&'static str),
 }
 
-/// Function that maps a configuration key to its option's canonical name, or to `None` for an
-/// unknown key.
-pub(super) type NameOf = fn(&str) -> Option<&'static str>;
-
-/// Returns the canonical name of the option set by `key`. See [`NameOf`].
+/// Returns the canonical name of the option set by `key`, or `None` for an unknown key.
 pub(super) fn option_name<T>(tables: &[&'static [Opt<T>]], key: &str) -> Option<&'static str> {
     find_option(tables, key).map(|option| option.keys[0])
 }

@@ -1,18 +1,14 @@
 //! Applies the entries of a configuration block to the options of its tables.
 
-use std::borrow::Cow;
-
 use super::block::{Effect, Key, Opt, find_key, find_option};
 use super::error::Reason;
 use super::findings::{Findings, Positions};
 use super::values;
 use crate::conf::{Entry, Located, Map, Value};
 pub(super) use repeated::is_same_value;
-use repeated::{merge_blocks, warn_about_duplicates};
 use unknown::split_name;
 pub(super) use unknown::{STRICT, Unknown, lost_login, named_account};
 
-pub(super) mod empty;
 mod protections;
 mod repeated;
 mod unknown;
@@ -42,38 +38,26 @@ fn apply_keys(
     findings: &mut Findings,
     set: &mut dyn FnMut(&Entry, &mut Findings),
 ) -> Positions {
-    for entry in map.iter_all().filter(|it| it.value.is_variable) {
-        let unset = find_key(keys, &entry.key).filter(|it| (it.is_unset)(&entry.value.value));
-        if let Some(warning) = unset.and_then(|it| it.if_unset_by_variable) {
-            findings.warn(&entry.value.position, warning);
-        }
-    }
-    let map = &*without_unset(keys, map);
-    let map = &*merge_blocks(keys, map, findings);
-    warn_about_duplicates(keys, map, findings);
+    repeated::report(keys, map, findings);
+    let mut entries = Vec::from_iter(map.iter());
+    entries.retain(|entry| !is_unset(keys, entry, findings));
     let mut positions = Positions::new();
-    for entry in map.iter().filter(|entry| !entry.is_variable) {
+    for entry in entries.iter().filter(|entry| !entry.is_variable) {
         if let Some(option) = find_key(keys, &entry.key) {
             positions.insert(option.names[0], entry.value.position.clone());
         }
     }
-    for entry in map.iter() {
+    for entry in entries {
         if let Some(reason) = split_name(keys, entry) {
             findings.refuse(&entry.key_position, reason);
             continue;
         }
         match find_key(keys, &entry.key) {
             Some(option) if entry.is_variable && is_only_variable(option, entry, &positions) => {}
-            Some(option) => {
+            Some(_) => {
                 let first = findings.errors.len();
                 set(entry, findings);
-                if findings.errors.len() > first && empty::may_be_empty(option) {
-                    forgive_empty_value(entry, set, (findings, first));
-                }
                 findings.name_key(first, &entry.key);
-                if option.ignores_invalid {
-                    findings.ignore_errors(first);
-                }
             }
             None if entry.is_variable => {}
             None => unknown.report(entry, keys, findings),
@@ -82,36 +66,16 @@ fn apply_keys(
     positions
 }
 
-/// Drops the errors from number `first` on if they are about an [empty] value. 0 then switches a
-/// boolean option off.
-fn forgive_empty_value(
-    entry: &Entry,
-    set: &mut dyn FnMut(&Entry, &mut Findings),
-    (findings, first): (&mut Findings, usize),
-) {
-    if *values::unquoted(&entry.value.value) == Value::Integer(0) {
-        let mut off = entry.clone();
-        off.value.value = Value::Bool(false);
-        set(&off, findings);
+/// Returns whether an entry leaves its option unset. Templates write an empty string for that.
+fn is_unset(keys: &[Key], entry: &Entry, findings: &mut Findings) -> bool {
+    let option = find_key(keys, &entry.key);
+    let unset = option.filter(|it| !it.needs_value && values::is_empty(&entry.value.value));
+    if let Some(warning) = unset.and_then(|it| it.if_unset_by_variable)
+        && entry.value.is_variable
+    {
+        findings.warn(&entry.value.position, warning);
     }
-    if values::is_zero_value(&entry.value.value) {
-        findings.errors.truncate(first);
-    }
-}
-
-/// Removes the entries whose values mean that the option is not set. See [`Opt::is_unset`].
-fn without_unset<'a>(keys: &[Key], map: &'a Map) -> Cow<'a, Map> {
-    let is_set = |entry: &&Entry| {
-        find_key(keys, &entry.key).is_none_or(|option| !(option.is_unset)(&entry.value.value))
-    };
-    if map.iter_all().all(|entry| is_set(&entry)) {
-        return Cow::Borrowed(map);
-    }
-    let mut rest = Map::default();
-    for entry in map.iter_all().filter(is_set) {
-        rest.insert(entry.clone());
-    }
-    Cow::Owned(rest)
+    unset.is_some()
 }
 
 /// Returns whether a variable that shares its name with an option should leave that option
@@ -125,8 +89,7 @@ fn is_only_variable(option: &Key, entry: &Entry, positions: &Positions) -> bool 
 }
 
 fn apply_option<T>(option: &'static Opt<T>, entry: &Entry, into: &mut T, findings: &mut Findings) {
-    let is_empty = matches!(&entry.value.value, Value::String(text) if text.is_empty());
-    if option.is_secret && entry.value.is_variable && is_empty {
+    if option.is_secret && entry.value.is_variable && values::is_empty(&entry.value.value) {
         findings.refuse(&entry.value.position, Reason::EmptySecret);
         return;
     }
@@ -231,7 +194,7 @@ mod tests {
                 lost("1:70", "publish", "1:96"),
             ]
         );
-        assert_eq!(warnings("tls { verify: true, verify: false }").len(), 1);
+        assert_eq!(warnings("tls { verify: false, verify: true }").len(), 1);
         // Variables may be set again, and so may options that are used as variables.
         assert_eq!(warnings("V: 1\nport: $V\nV: 2\nping_max: $V"), [""; 0]);
         assert_eq!(warnings("port: 1\nping_max: $port\nport: 2"), [""; 0]);

@@ -69,12 +69,19 @@ pub enum Reason {
         /// Block in which the nested option belongs, or an empty string for the top level.
         home: &'static str,
     },
-    /// Two blocks with the same name set an option to conflicting values.
-    Contradiction {
-        /// The conflicting key, as written in the configuration file.
+    /// One block is written twice, under different names or in different letter case.
+    OtherSpelling {
+        /// The key of the second block, as written in the configuration file.
         key: String,
-        /// Source position at which the option was first set.
+        /// Source position of the first block.
         first: Position,
+    },
+    /// A later block or value replaces the one that protects a port.
+    DroppedProtection {
+        /// What the port would lose, such as `login`.
+        protection: &'static str,
+        /// Who connects to the port, such as `clients`.
+        peers: &'static str,
     },
     /// An address is not of the form `host:port`.
     AddressForm(String),
@@ -200,9 +207,14 @@ impl fmt::Display for Reason {
                 write!(f, "unknown field {key:?}, but its {inner:?} belongs")?;
                 write_home(f, home)
             }
-            Reason::Contradiction { key, first } => write!(
+            Reason::OtherSpelling { key, first } => write!(
                 f,
-                "{key:?} has another value in the first block, at {first}; keep only one of them"
+                "{key:?} is another spelling of the block at {first}; join them"
+            ),
+            Reason::DroppedProtection { protection, peers } => write!(
+                f,
+                "a later block or value replaces this one, so the port for {peers} would lose its \
+                 {protection}; move it there, or remove it"
             ),
             Reason::AddressForm(text) => write!(
                 f,

@@ -11,6 +11,7 @@ use gnatsd_host::files;
 
 use super::digest::digest;
 use super::draft::Draft;
+use super::dropped;
 use super::entries::{self, Unknown};
 use super::error::{ConfigError, Reason};
 use super::findings::Findings;
@@ -96,6 +97,9 @@ pub(super) fn apply(map: &Map) -> Result<(Draft, Findings), Vec<ConfigError>> {
     // After an error, an option may still have its default value, and the checks could report a
     // wrong error.
     if findings.errors.is_empty() {
+        findings
+            .errors
+            .extend(dropped::check(map, &draft, admits_anonymous));
         findings.errors.extend(check_payload_limit(&draft));
         findings.errors.extend(logins::check_anonymous(&draft));
         findings.errors.extend(websocket::check_logins(&draft));

@@ -90,13 +90,6 @@ impl Findings {
         }
     }
 
-    /// Turns the errors from number `first` on into warnings.
-    pub(super) fn ignore_errors(&mut self, first: usize) {
-        for error in self.errors.split_off(first) {
-            self.add_ignored(format!("{error}; the value is ignored"));
-        }
-    }
-
     /// Converts `result` to an `Option`, recording any error at `position`.
     pub(super) fn take<T>(&mut self, position: &Position, result: Result<T, Reason>) -> Option<T> {
         result.map_err(|reason| self.refuse(position, reason)).ok()

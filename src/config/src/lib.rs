@@ -5,6 +5,7 @@
 //! ```text
 //! load                    command line to Outcome
 //! file, flags, prepare    apply the file and the flags, then load certificates and users
+//! dropped                 refuses a repeated key that takes a protection from a port
 //! changes, ports          differences for a reload, and certificates and logins of each port
 //! table, options/         definitions of all options
 //! entries                 applies the entries of a block to its options
@@ -24,7 +25,7 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   reference > load > file, flags, prepare > changes, ports, table, help_tls, digest >
+//!   reference > load > file, flags, prepare > dropped > changes, ports, table, help_tls, digest >
 //!   options > entries > block > draft > settings > flag > cli > url > values > spelling >
 //!   findings > error > conf
 //! ```
@@ -36,6 +37,7 @@ pub mod cli;
 pub mod conf;
 mod digest;
 mod draft;
+mod dropped;
 mod entries;
 mod error;
 mod file;
@@ -62,10 +64,10 @@ pub use load::{ConfigSource, Outcome, load, program_name};
 pub use ports::{PortSettings, PortTls};
 pub use prepare::Prepared;
 pub use settings::{
-    Advertise, Authorization, CONNECTIONS_MAX_DEFAULT, ClusterEntry, ClusterOptions,
-    GatewayOptions, HOST_DEFAULT, HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, JwtSource,
-    LeafOptions, MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress,
-    ProxyOptions, RemoteOptions, ResolverOptions, TlsOptions, UnservedStreams, UserEntry, VERSION,
+    Advertise, Authorization, ClusterEntry, ClusterOptions, GatewayOptions, HOST_DEFAULT,
+    HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, JwtSource, LeafOptions,
+    MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress, ProxyOptions,
+    RemoteOptions, ResolverOptions, TlsOptions, UnservedStreams, UserEntry, VERSION,
     WebSocketOptions,
 };
 pub use url::Url;

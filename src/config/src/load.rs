@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use gnatsd_core::accounts::Accounts;
+use gnatsd_core::port::PortKind;
 
 use super::changes::changes;
 use super::cli::{CommandLine, ValueKind, parse_bool};
@@ -15,6 +16,7 @@ use super::findings::Findings;
 use super::flag::{Flag, GivenFlag, Section};
 use super::flags::{self, usage};
 use super::options::{accounts, callout, gateway, limits, logins};
+use super::ports::is_tls_optional;
 use super::prepare::Prepared;
 use super::settings::{JetStreamOptions, Options, VERSION};
 use super::{file, help_tls};
@@ -347,13 +349,10 @@ pub(super) fn finish(
     let warning = tls_flags.apply(&mut draft.options);
     let warning = warning.map_err(|text| FinishError::Flag(text.to_owned()))?;
     findings.warnings.extend(warning);
+    drop_unused_tls(&mut draft.options, &mut findings);
     // Flags may have disabled the certificates that identify users without a password.
     let mut errors = logins::check_passwords(&draft);
-    errors.extend(gateway::finish(
-        &mut draft,
-        cluster_name.as_deref(),
-        &mut findings,
-    ));
+    errors.extend(gateway::finish(&mut draft, cluster_name.as_deref()));
     errors.extend(logins::check_name(&draft));
     errors.extend(draft.operator_conflicts());
     errors.extend(callout::check_names(&draft, &mut findings));
@@ -388,6 +387,23 @@ pub(super) fn finish(
         stdout_notes: findings.stdout_notes,
         digest: draft.digest,
     })
+}
+
+/// Removes each `tls` block without a certificate from a port that also works without TLS. Charts
+/// write such a block as the place for a later certificate. On any other port it is an error,
+/// because nats-server would admit nobody there.
+fn drop_unused_tls(options: &mut Options, findings: &mut Findings) {
+    let allows_plain = options.allow_non_tls;
+    let of_devices = options
+        .mqtt
+        .iter_mut()
+        .map(|it| (PortKind::Mqtt, &mut it.tls));
+    for (kind, tls) in of_devices.chain([(PortKind::Client, &mut options.tls)]) {
+        let unused =
+            tls.take_if(|it| !it.has_certificate() && is_tls_optional(kind, it, allows_plain));
+        let text = "tls has no certificate, so this port has no TLS";
+        findings.warnings.extend(unused.map(|it| it.located(text)));
+    }
 }
 
 /// Returns the errors of `--strict`: the warnings about ignored settings, and their number.

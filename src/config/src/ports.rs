@@ -20,6 +20,8 @@ const PROXY_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct PortSettings {
     /// Verifies the credentials of the port's connections.
     pub authenticator: Arc<Authenticator>,
+    /// Whether INFO has a nonce for the peer to sign.
+    pub sends_nonce: bool,
     /// TLS of the port. `None` means that it has none.
     pub tls: Option<PortTls>,
     /// Time for the whole handshake of a connection. It is zero if the port has no handshake.
@@ -79,6 +81,8 @@ impl PortSettings {
         let timeout = timeout.or(accepts_proxy_header.then_some(PROXY_HEADER_TIMEOUT));
         let mut port = PortSettings {
             authenticator,
+            sends_nonce: kind == PortKind::Leaf
+                || kind.has_clients() && options.authorization.wants_nonce(),
             tls,
             handshake_timeout: timeout.unwrap_or_default(),
             accepts_proxy_header,
@@ -157,6 +161,11 @@ impl PortSettings {
 impl PortTls {
     /// Loads the files that `tls` names. An error begins with the position of the `tls` block.
     fn new(kind: PortKind, tls: TlsOptions, options: &Options) -> Result<Self, String> {
+        if !tls.has_certificate() {
+            return Err(
+                tls.located("tls needs cert_file and key_file; add them, or remove the block")
+            );
+        }
         let loaded = match kind {
             PortKind::Monitor
             | PortKind::Client
@@ -169,7 +178,7 @@ impl PortTls {
         };
         let (server, routes) = loaded.map_err(|error| tls.located(&error))?;
         Ok(PortTls {
-            is_optional: is_tls_optional(kind, &tls, options),
+            is_optional: is_tls_optional(kind, &tls, options.allow_non_tls),
             options: tls,
             server,
             routes,
@@ -178,13 +187,13 @@ impl PortTls {
 }
 
 /// Returns whether a port with `tls` also accepts connections without it.
-pub(super) fn is_tls_optional(kind: PortKind, tls: &TlsOptions, options: &Options) -> bool {
+pub(super) fn is_tls_optional(kind: PortKind, tls: &TlsOptions, allow_non_tls: bool) -> bool {
     // A client that gets no INFO before the handshake cannot choose, so TLS is required then.
     // Source: nats-server 2.x.
     // A device speaks first in any case.
     let can_choose = kind == PortKind::Mqtt
         || kind == PortKind::Client && tls.handshake_first != HandshakeFirst::Yes;
-    options.allow_non_tls && can_choose
+    allow_non_tls && can_choose
 }
 
 /// Returns the TLS options and the authenticator of a port, or `None` if there is no such port.

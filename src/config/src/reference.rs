@@ -37,6 +37,8 @@ struct Row {
     support: Support,
     /// Whether the option is accepted with any value, because it changes nothing.
     ignores_value: bool,
+    /// See [`Opt::needs_value`].
+    needs_value: bool,
     change: Change,
     tests: &'static [Test],
 }
@@ -75,6 +77,7 @@ fn table<T>(title: &'static str, path: &'static str, options: &'static [Opt<T>])
             Effect::Missing(consequence) => Support::Warns(consequence),
             Effect::Unsupported => Support::Refused,
         },
+        needs_value: option.needs_value,
         ignores_value: matches!(option.effect, Effect::Granted),
         change: option.change,
         tests: option.tests,
@@ -347,14 +350,14 @@ fn the_full_example_is_valid() {
     assert_eq!(read_options(&text), Options::default());
     assert_eq!(warnings(&text), [""; 0]);
     // Check the examples in comments, too. They follow a `#` without a space or with several.
-    // HTTPS excludes HTTP, and `certs` excludes `cert_file`.
+    // HTTPS excludes HTTP, `maps` excludes `mappings`, and `certs` excludes `cert_file`.
     let shown = |line: &str| match line.strip_prefix('#') {
         Some(rest) if !rest.starts_with(' ') || rest.starts_with("  ") => format!("{rest}\n"),
         _ => format!("{line}\n"),
     };
     for left_out in [
-        &["#https", "#  certs:"][..],
-        &["#https", "#  cert_file:", "#  key_file:"],
+        &["#https", "#maps", "#  certs:"][..],
+        &["#https", "#mappings", "#  cert_file:", "#  key_file:"],
     ] {
         let lines = text
             .lines()

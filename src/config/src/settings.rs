@@ -51,7 +51,7 @@ pub const PORT_DEFAULT: i32 = 4222;
 pub const PORT_RANDOM: i32 = -1;
 
 /// Default maximum number of client connections. Source: gnatsd 1.2.0.
-pub const CONNECTIONS_MAX_DEFAULT: i64 = 64 * 1024;
+const CONNECTIONS_MAX_DEFAULT: usize = 64 * 1024;
 
 /// Default time in which a client must accept pending data. Source: nats-server 2.x.
 pub(super) const WRITE_DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
@@ -145,9 +145,8 @@ with_defaults! {
         pub config_file: Option<PathBuf>,
         /// Names of the configuration file and the included files that set nothing.
         pub empty_files: Vec<String>,
-        /// Maximum number of client connections. A negative number means no limit. The value is
-        /// never 0.
-        pub max_connections: i64 = CONNECTIONS_MAX_DEFAULT,
+        /// Maximum number of client connections. With 0, no client can connect.
+        pub max_connections: usize = CONNECTIONS_MAX_DEFAULT,
         /// Total memory limit for all clients, in bytes. 0 derives the limit from the available
         /// memory, and a negative value disables it.
         pub max_client_memory: i64,

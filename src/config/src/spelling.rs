@@ -35,26 +35,12 @@ pub(super) fn letters(text: &str) -> impl Iterator<Item = char> + Clone {
 /// Returns the edit distance between two words. An edit inserts, removes or replaces a letter, or
 /// swaps two adjacent letters. Only [`letters`] count.
 pub(super) fn edits(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (letters(a).collect(), letters(b).collect());
+    let (a, b): (String, String) = (letters(a).collect(), letters(b).collect());
     // Keys can be long, and names are short.
     if a.len().abs_diff(b.len()) > LENGTH_DIFFERENCE_MAX {
         return usize::MAX;
     }
-    let mut before: Vec<usize> = Vec::new();
-    let mut last: Vec<usize> = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        let mut row = vec![i];
-        for j in 1..=b.len() {
-            let replaced = last[j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut least = replaced.min(last[j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                least = least.min(before[j - 2] + 1);
-            }
-            row.push(least);
-        }
-        before = std::mem::replace(&mut last, row);
-    }
-    last[b.len()]
+    strsim::osa_distance(&a, &b)
 }
 
 /// Returns whether `key` contains the option `name` after a comma or similar separator.

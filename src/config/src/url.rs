@@ -6,6 +6,7 @@ use gnatsd_access::http::HttpUrl;
 use gnatsd_core::auth::Secret;
 use gnatsd_core::dial::ServerUrl;
 use gnatsd_core::route::Address;
+use percent_encoding::percent_decode_str;
 
 use super::values::split_address;
 
@@ -199,23 +200,7 @@ fn names_tls(url: &str) -> bool {
 
 /// Decodes percent escapes, such as `%40` for `@`. Invalid escapes are left unchanged.
 fn unescaped(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((&first, after)) = rest.split_first() {
-        let digits = after.get(..2).filter(|_| first == b'%');
-        let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
-        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &after[2..];
-            }
-            None => {
-                bytes.push(first);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

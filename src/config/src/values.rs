@@ -41,27 +41,12 @@ pub(super) fn unquoted(value: &Value) -> Cow<'_, Value> {
 
 /// Returns whether the value is `false`, 0 or an empty string.
 pub(super) fn is_zero_value(value: &Value) -> bool {
-    is_empty_or_0(value) || is_empty_or_false(value)
+    is_empty(value) || matches!(*unquoted(value), Value::Bool(false) | Value::Integer(0))
 }
 
-fn is_empty(value: &Value) -> bool {
+/// Returns whether the value is an empty string.
+pub(super) fn is_empty(value: &Value) -> bool {
     matches!(value, Value::String(text) if text.is_empty())
-}
-
-/// Returns whether the value is an empty string or 0. For a boolean option, these mean "not set".
-pub(super) fn is_empty_or_0(value: &Value) -> bool {
-    is_empty(value) || *unquoted(value) == Value::Integer(0)
-}
-
-/// Returns whether the value is an empty string or `false`. For a number, these mean "not set".
-pub(super) fn is_empty_or_false(value: &Value) -> bool {
-    is_empty(value) || *unquoted(value) == Value::Bool(false)
-}
-
-/// Returns whether the value is `false` or 0 without quotes. For a string option, these mean "not
-/// set".
-pub(super) fn is_false_or_0(value: &Value) -> bool {
-    matches!(value, Value::Bool(false) | Value::Integer(0))
 }
 
 /// Returns whether the value enables a service, as in `jetstream: enabled`.

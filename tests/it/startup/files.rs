@@ -186,10 +186,9 @@ fn a_configuration_that_would_open_the_server_is_refused() {
             "2:17: unknown field \"tokn\", did you mean \"token\"?",
         ),
         (
-            "authorization { token: a }\nauthorization { token: b }\n",
-            &format!(
-                "2:17: \"token\" has another value in the first block, at {path}:1:17; keep only one of them"
-            ),
+            "authorization { token: a }\nauthorization { timeout: 1 }\n",
+            "1:17: a later block or value replaces this one, so the port for clients would lose its \
+             login; move it there, or remove it",
         ),
     ] {
         fs::write(path, text).unwrap();

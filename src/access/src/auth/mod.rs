@@ -235,13 +235,6 @@ impl Authenticator {
         self.rules.clone()
     }
 
-    /// Returns whether INFO must contain a nonce for the client to sign. This is the case with an
-    /// operator, or if any user has an nkey.
-    pub fn wants_nonce(&self) -> bool {
-        matches!(&self.method, Method::Users(users) if users.have_nkeys())
-            || matches!(self.method, Method::Operator)
-    }
-
     /// Checks a client's credentials.
     ///
     /// `nonce` is the nonce sent to the client, and `certificate` holds the names from its verified

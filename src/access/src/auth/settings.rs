@@ -101,6 +101,12 @@ impl Authorization {
         !has_secret && self.trust.is_none() && self.callout.is_none()
     }
 
+    /// Returns whether INFO must contain a nonce for clients to sign. As in nats-server, a user
+    /// with an nkey counts on each port, because an auth service may check other signatures.
+    pub fn wants_nonce(&self) -> bool {
+        self.trust.is_some() || self.users.iter().flatten().any(|it| it.nkey.is_some())
+    }
+
     /// Returns settings that admit only `users`. They skip the auth service, whose requests stay
     /// protected from them.
     pub fn replaced_by(&self, users: &[UserEntry]) -> Authorization {

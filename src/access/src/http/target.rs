@@ -1,5 +1,7 @@
 //! Parser for the target of an HTTP request.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
 /// Path and query string of an HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
@@ -59,17 +61,17 @@ impl Target {
     }
 }
 
+/// Bytes that [`escape_path`] encodes.
+const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
+
 /// Encodes a path for a URL.
 pub fn escape_path(path: &[u8]) -> String {
-    let mut text = String::new();
-    for &byte in path {
-        if byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            text.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    text
+    percent_encode(path, ESCAPED_IN_PATH).to_string()
 }
 
 /// Splits a URL of HTTP or WebSocket into its host with the port, and its path with the query.

@@ -79,6 +79,11 @@ impl TlsOptions {
         }]
     }
 
+    /// Returns whether the options name a certificate or a key of this server.
+    pub fn has_certificate(&self) -> bool {
+        !(self.certs.is_empty() && self.cert_file.is_empty() && self.key_file.is_empty())
+    }
+
     /// Returns whether the names in a peer's certificate decide about its login.
     pub fn uses_peer_names(&self) -> bool {
         self.verify_and_map || self.checks_known_urls

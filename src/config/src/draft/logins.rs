@@ -101,7 +101,8 @@ impl Logins {
         }
         let has_users = users.is_some() || self.authorization.callout.is_some();
         // After an error, a list may be missing that the file does have.
-        if let Some((at, _)) = self.default.as_ref().filter(|_| !has_users)
+        if let Some((at, Some(default))) = self.default.as_ref().filter(|_| !has_users)
+            && !default.is_empty()
             && findings.errors.is_empty()
         {
             findings.refuse(at, Reason::Login(LoginError::PermissionsWithoutUsers));
@@ -157,10 +158,6 @@ impl Logins {
                     "{owner} cannot log in, as its connection types do not include STANDARD{why}"
                 )
             };
-            if user.transport.as_ref().is_some_and(Vec::is_empty) {
-                findings.warn(&user.position, &excluded(" or WEBSOCKET"));
-                continue;
-            }
             if let Some(types) = &user.transport
                 && !types.contains(&ConnectionType::Standard)
             {
@@ -168,13 +165,14 @@ impl Logins {
                     name: user.name.clone(),
                     position: user.position.clone(),
                     types: types.clone(),
-                    warning: excluded(match types[0] {
-                        ConnectionType::WebSocket => " and there is no websocket port",
-                        ConnectionType::Mqtt => " and there is no port for MQTT",
-                        ConnectionType::WebSocketMqtt => {
+                    warning: excluded(match types.first() {
+                        None => " or WEBSOCKET",
+                        Some(ConnectionType::WebSocket) => " and there is no websocket port",
+                        Some(ConnectionType::Mqtt) => " and there is no port for MQTT",
+                        Some(ConnectionType::WebSocketMqtt) => {
                             " and there are no ports for MQTT and WebSocket"
                         }
-                        _ => " and there is no port for such leaf nodes",
+                        Some(_) => " and there is no port for such leaf nodes",
                     }),
                 });
             }

@@ -39,6 +39,11 @@ impl Permissions {
         }
     }
 
+    /// Returns whether the block sets nothing.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.missing == [PUBLISH, SUBSCRIBE] && self.rules.responses.is_none()
+    }
+
     /// Returns an error for each direction that is denied only because the block leaves it out.
     pub(crate) fn left_out(&self) -> impl Iterator<Item = ConfigError> {
         let keys = self.deny_all.iter();

@@ -363,7 +363,7 @@ fn a_missing_file_is_named_as_in_1_2_0() {
 
 #[test]
 fn strict_refuses_the_settings_that_a_check_counts() {
-    let ignored = "ocsp: true\nmapings: 1\nport: 1\nport: 2\nserver_tags: 7\n";
+    let ignored = "ocsp: true\nmapings: 1\nport: 1\nport: 2\nprof_port: 7\n";
     // A password in clear text causes a warning, too, but it has its effect.
     let login = "authorization { user: a, password: b }\n";
     let (_folder, path) = conf(&format!("{ignored}{login}"));
@@ -462,4 +462,38 @@ fn hidden_logins_are_not_dropped() {
         }
     }
     assert!(resolve("cluster { port: 1, access { user: a, password: b } }").is_err());
+}
+
+#[test]
+fn placeholders_of_charts_start_as_in_nats_server() {
+    for text in [
+        "tls {}, allow_non_tls: true",
+        "mqtt { port: 1, tls { cert_file: '' } }, allow_non_tls: true",
+        "resolver: MEMORY, resolver_preload {}",
+        "resolver { type: full, dir: d }, authorization { token: t }",
+        "gateway {}, authorization { default_permissions {} }",
+    ] {
+        let options = crate::test_support::read_options(text);
+        assert!(Prepared::new(options, Vec::new()).is_ok(), "{text}");
+    }
+    // nats-server admits nobody to such a port.
+    for text in [
+        "tls {}",
+        "tls { handshake_first: true }, allow_non_tls: true",
+    ] {
+        let errors = Prepared::new(crate::test_support::read_options(text), Vec::new()).err();
+        assert!(
+            errors.is_some_and(|it| it[0].contains("tls needs cert_file")),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn nkey_of_one_port_gives_each_port_a_nonce() {
+    let text = "websocket { port: 1, no_tls: true }, authorization { users: [{ clients: STANDARD, \
+                nkey: UDXU4RCSJNZOIQHZNWXHXORDPRTGNJAHAHFRGZNEEJCPQTT2M7NLCNF4 }] }";
+    let prepared = Prepared::new(crate::test_support::read_options(text), Vec::new()).unwrap();
+    let mut ports = prepared.ports.iter();
+    assert!(ports.all(|(kind, port)| port.sends_nonce == kind.has_clients()));
 }

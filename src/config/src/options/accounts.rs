@@ -7,7 +7,7 @@ use gnatsd_core::accounts::{AccountLimits, AccountsSpec, DEFAULT_ACCOUNT, Part};
 use gnatsd_core::position::Position;
 
 use super::{logins, permissions};
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
 use crate::draft::accounts::AccountDraft;
@@ -52,9 +52,7 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     ]
   }
 }"#,
-        is_unset: values::is_zero_value,
         // Repeated blocks are merged. Their keys are names, not options.
-        inside: Some(|_| None),
         change: Change::Live,
         effect: Effect::Read(read_accounts),
         #[cfg(test)]
@@ -79,7 +77,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Account whose users may monitor and control the servers. Without this key it is `$SYS`, which has \
                 no users unless it is listed in `accounts`.",
         example: "\"SYS\"",
-        is_unset: values::is_zero_value,
         effect: Effect::Read(|draft, entry, findings| {
             let position = &entry.value.position;
             if !is_plain_variable(entry, "system_account") {
@@ -103,7 +100,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["no_system_account", "no_system", "no_sys_acc"],
         about: "Whether the server has no system account, unless the file defines one.",
         default: "false",
-        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.accounts.omits_system = values::bool(value)?;
             Ok(())
@@ -119,8 +115,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["mappings", "maps"],
         about: "New subjects for the messages that clients of the default account `$G` publish.",
         example: "{\"orders.*\": \"orders.{{partition(4,1)}}.{{wildcard(1)}}\"}",
-        is_unset: values::is_zero_value,
-        inside: Some(|_| None),
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             if !is_plain_variable(entry, "mappings") {
@@ -142,6 +136,7 @@ pub(crate) const ACCOUNT: &[Opt<AccountDraft>] = &[
         keys: &["users"],
         about: "Users of the account, as in `authorization`. No two users of a server have the same name.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|account, entry, findings| {
             logins::read_users(&mut account.logins, entry, findings);
         }),
@@ -158,8 +153,8 @@ pub(crate) const ACCOUNT: &[Opt<AccountDraft>] = &[
     Opt {
         keys: &["default_permissions"],
         about: "Permissions of those users of the account who have none of their own.",
-        inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|account, entry, findings| {
             let permissions = permissions::read(&entry.value, findings);
             account.logins.default = Some((entry.key_position.clone(), permissions));
@@ -174,8 +169,8 @@ pub(crate) const ACCOUNT: &[Opt<AccountDraft>] = &[
     Opt {
         keys: &["limits"],
         about: "Limits for the clients of the account. Those of the server apply, too.",
-        inside: Some(|key| block::option_name(&[LIMITS], key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|account, entry, findings| {
             read_block(LIMITS, &entry.value, &mut account.spec.limits, findings);
         }),
@@ -214,7 +209,6 @@ pub(crate) const ACCOUNT: &[Opt<AccountDraft>] = &[
         keys: &["mappings", "maps"],
         about: "New subjects for the messages that are published in the account. Each source has a subject, or \
                 a list of destinations.",
-        inside: Some(|_| None),
         change: Change::Live,
         effect: Effect::Read(mappings::read),
         #[cfg(test)]
@@ -321,7 +315,7 @@ fn read_accounts(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
         value, position, ..
     } = &entry.value;
     match value {
-        _ if is_plain_variable(entry, "accounts") => {}
+        _ if is_plain_variable(entry, "accounts") || values::is_zero_value(value) => {}
         Value::Map(map) => {
             for entry in blocks::named_entries(map, findings) {
                 let mut account = new_account(&entry.key, &entry.key_position, findings);

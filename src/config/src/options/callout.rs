@@ -25,6 +25,7 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
         keys: &["issuer"],
         about: "Public nkey, which starts with `A`, whose seed the auth service signs its \
                 answers with.",
+        needs_value: true,
         effect: Effect::Set(|callout, value| {
             public_key(KeyKind::Account, "issuer", value)?;
             callout.issuer = text(value)?.to_owned();
@@ -41,6 +42,7 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
         keys: &["auth_users", "users"],
         about: "List of configured users who log in without asking the auth service. The \
                 service itself must be one of them.",
+        needs_value: true,
         effect: Effect::Set(|callout, value| {
             callout.auth_users = names(value)?;
             Ok(())
@@ -57,6 +59,7 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
         about: "Account in which the server sends its requests to the auth service. They \
                 contain passwords, so use one without other clients.",
         default: "\"$G\"",
+        needs_value: true,
         effect: Effect::Set(|callout, value| {
             callout.account = text(value)?.to_owned();
             Ok(())
@@ -72,6 +75,7 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
         keys: &["xkey", "key"],
         about: "Public curve key of the auth service, which starts with `X`. The server then \
                 encrypts its requests, so that no subscriber or stream can read the passwords.",
+        needs_value: true,
         effect: Effect::Set(|callout, value| {
             callout.xkey = Some(public_key(KeyKind::Curve, "xkey", value)?);
             Ok(())
@@ -88,6 +92,7 @@ pub(crate) const BLOCK: &[Opt<Callout>] = &[
         about: "List of the accounts whose configured users must pass the auth service. Those \
                 of other accounts log in with their configured passwords. Without the list, the \
                 service decides about all.",
+        needs_value: true,
         effect: Effect::Set(|callout, value| {
             callout.allowed_accounts = names(value)?;
             Ok(())

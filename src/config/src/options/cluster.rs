@@ -7,7 +7,7 @@ use gnatsd_core::position::Position;
 
 use super::callout::mistake;
 use super::{logins, permissions, tls};
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::cli::ValueKind;
 use crate::draft::Draft;
 #[cfg(test)]
@@ -28,8 +28,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["cluster"],
         about: "Connections to other servers. Without a port for them, the server runs alone. A reload can change \
                 most options of a cluster, but it cannot add or remove the cluster.",
-        inside: Some(|key| block::option_name(&[BLOCK], key)),
-        is_unset: values::is_zero_value,
         effect: Effect::Read(|draft, entry, findings| {
             let value = &entry.value;
             let Some(map) = findings.take(&value.position, values::map(&value.value)) else {
@@ -175,6 +173,7 @@ pub(crate) const BLOCK: &[Opt<ClusterOptions>] = &[
     Opt {
         keys: &["listen"],
         about: "Address and port for routes in one value.",
+        needs_value: true,
         effect: Effect::Set(|cluster, value| {
             let (host, number) = listen(value)?;
             cluster.port = port(number)?;
@@ -207,6 +206,7 @@ pub(crate) const BLOCK: &[Opt<ClusterOptions>] = &[
     Opt {
         keys: &["port"],
         about: "Port for routes. Without a port, there is no cluster.",
+        needs_value: true,
         effect: Effect::Set(|cluster, value| {
             cluster.port = port(int(value)?)?;
             Ok(())
@@ -223,7 +223,7 @@ pub(crate) const BLOCK: &[Opt<ClusterOptions>] = &[
         about: "User and password that other servers log in with, and `permissions` as in the `cluster` block. \
                 An omitted list in them allows nothing.",
         change: Change::Live,
-        inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
+        needs_value: true,
         effect: Effect::Read(|cluster, entry, findings| {
             let value = &entry.value;
             let Some((logins, _)) = logins::read(value, findings) else {
@@ -316,7 +316,7 @@ pub(crate) const BLOCK: &[Opt<ClusterOptions>] = &[
         keys: &["tls"],
         about: "TLS for routes, with the keys of the `tls` block.",
         change: Change::NewConnections,
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
+        needs_value: true,
         effect: Effect::Read(|cluster, entry, findings| {
             cluster.tls = tls::read_block(entry, tls::Port::Routes, findings);
         }),
@@ -433,7 +433,7 @@ pub(crate) const BLOCK: &[Opt<ClusterOptions>] = &[
                 other servers may get messages for (`export`). Each is a list or a map with `allow` and \
                 `deny`. An omitted list allows all.",
         change: Change::Live,
-        inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
+        needs_value: true,
         effect: Effect::Read(|cluster, entry, findings| {
             if let Some(permissions) = permissions::read(&entry.value, findings) {
                 let position = &entry.value.position;
@@ -562,6 +562,7 @@ pub(crate) const BLOCK: &[Opt<ClusterOptions>] = &[
         about: "Accounts that have a connection of their own to each nats-server with a route pool. The system \
                 account always has one. Use the same list as these servers.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|cluster, value| {
             let wanted = "a list of account names";
             let names = values::array(value, wanted)?.iter();

@@ -8,7 +8,7 @@ use gnatsd_core::gateway::{NAME_BYTES_MAX, is_cluster_name};
 
 use super::leaves::remotes::list;
 use super::{logins, tls};
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
 use crate::entries::{self, STRICT, Unknown};
@@ -22,17 +22,15 @@ use crate::values::{self, bool, int, listen, port, positive_or, text};
 
 /// What `gateways` takes, in an error message.
 const ENTRIES: &str = "a list of blocks such as {name: WEST, url: \"nats://west:7222\"}";
-/// Warning about a single server that stores streams.
-const NEEDS_CLUSTER: &str = "\"gateway\" has no effect: with JetStream, it needs a server_name and a \
-                             cluster block, also for a single server";
+/// Error for a single server that stores streams.
+const NEEDS_CLUSTER: &str = "with JetStream, gateway needs a server_name and a cluster block with a \
+                             port, also for a single server";
 
 /// Top-level option for gateways.
 pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
     keys: &["gateway"],
     about: "Connections to other clusters. A reload can change their list, logins and \
                 certificates, but it cannot add or remove the block.",
-    inside: Some(|key| block::option_name(&[BLOCK], key)),
-    is_unset: values::is_zero_value,
     effect: Effect::Read(read_block),
     #[cfg(test)]
     tests: &[
@@ -47,7 +45,11 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
                 .as_ref()
                 .is_some_and(|it| it.name.as_deref() == Some("A"))
         }),
-        warns("jetstream {}\ngateway { name: A, port: 1 }", NEEDS_CLUSTER),
+        fails(
+            "jetstream {}\ngateway { name: A, port: 1 }",
+            "2:1: with JetStream, gateway needs a server_name and a cluster block with a port, \
+             also for a single server",
+        ),
     ],
     ..Opt::NEW
 }];
@@ -73,6 +75,7 @@ pub(crate) const BLOCK: &[Opt<GatewayOptions>] = &[
         keys: &["listen"],
         about: "Address and port for gateways in one value.",
         example: "\"0.0.0.0:7222\"",
+        needs_value: true,
         effect: Effect::Set(|gateway, value| {
             let (host, number) = listen(value)?;
             gateway.port = port(number)?;
@@ -105,6 +108,7 @@ pub(crate) const BLOCK: &[Opt<GatewayOptions>] = &[
     Opt {
         keys: &["port"],
         about: "Port for gateways, usually 7222. -1 selects a free one.",
+        needs_value: true,
         effect: Effect::Set(|gateway, value| {
             gateway.port = port(int(value)?)?;
             Ok(())
@@ -181,8 +185,8 @@ pub(crate) const BLOCK: &[Opt<GatewayOptions>] = &[
         keys: &["authorization"],
         about: "`user`, `password` and `timeout` for the logins of other clusters. This server \
                 uses the same login for a cluster whose URLs have none.",
-        inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(read_login),
         #[cfg(test)]
         tests: &[
@@ -201,8 +205,8 @@ pub(crate) const BLOCK: &[Opt<GatewayOptions>] = &[
         keys: &["tls"],
         about: "TLS for gateways, with the keys of the `tls` block. Both ends show their \
                 certificates.",
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|gateway, entry, findings| {
             gateway.tls = tls::read_block(entry, tls::Port::Routes, findings);
         }),
@@ -348,6 +352,7 @@ pub(crate) const ENTRY: &[Opt<ClusterEntry>] = &[
                 login stands in front of the host, as in \
                 `nats://gate:s3cret@west.example.com:7222`.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|cluster, entry, findings| {
             Arc::make_mut(&mut cluster.remote)
                 .urls
@@ -363,8 +368,8 @@ pub(crate) const ENTRY: &[Opt<ClusterEntry>] = &[
     Opt {
         keys: &["tls"],
         about: "TLS for dialling this cluster, in place of that of the `gateway` block.",
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|cluster, entry, findings| {
             cluster.tls = tls::read_block(entry, tls::Port::Remote, findings);
         }),
@@ -413,6 +418,7 @@ fn read_block(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     );
     match (gateway.name.is_empty(), gateway.port) {
         _ if findings.errors.len() > errors => {}
+        _ if map.is_empty() => findings.ignore(position, "gateway is empty, and has no effect"),
         (true, _) => findings.refuse(position, mistake("gateway needs a name")),
         (_, 0) => findings.refuse(position, mistake("gateway needs a port")),
         _ => {
@@ -468,11 +474,7 @@ fn read_login(gateway: &mut GatewayOptions, entry: &Entry, findings: &mut Findin
 }
 
 /// Enables the gateways, and gives their name to the cluster. `cluster_name` is that of its block.
-pub(crate) fn finish(
-    draft: &mut Draft,
-    cluster_name: Option<&str>,
-    findings: &mut Findings,
-) -> Option<ConfigError> {
+pub(crate) fn finish(draft: &mut Draft, cluster_name: Option<&str>) -> Option<ConfigError> {
     let (gateway, position) = draft.gateway.take()?;
     if let Some(other) = cluster_name.filter(|it| *it != gateway.name) {
         let text = format!(
@@ -488,8 +490,10 @@ pub(crate) fn finish(
         Some(cluster) => cluster.name = Some(gateway.name.clone()),
         // Without a catalogue, it would answer for the streams of all clusters.
         None if draft.jetstream.is_enabled => {
-            findings.ignore(&position, NEEDS_CLUSTER);
-            return None;
+            return Some(ConfigError {
+                position: Some(position),
+                reason: mistake(NEEDS_CLUSTER),
+            });
         }
         None => {}
     }

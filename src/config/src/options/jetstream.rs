@@ -27,7 +27,9 @@ use tests::{keys, of};
 
 /// Warning text for the key of a TPM.
 const NO_TPM: &str = "the key cannot come from a TPM, so JetStream stays off and stores nothing";
-/// Warning text for the options that tune or extend the Raft of nats-server.
+/// Warning text for `extension_hint`.
+const NO_EXTENSION: &str = "a leaf never joins the JetStream cluster of its hub";
+/// Warning text for the options that tune the Raft of nats-server.
 pub(super) const FIXED_REPLICATION: &str = "replication has fixed settings, and uses only routes";
 /// Warning text for the options that tune the queues of nats-server.
 const FIXED_QUEUES: &str = "the queues of JetStream have fixed limits";
@@ -37,7 +39,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["jetstream"],
         about: "Whether the server stores streams. A block means `enabled`.",
-        is_unset: values::is_zero_value,
         effect: Effect::Read(read_server),
         #[cfg(test)]
         tests: &[
@@ -88,7 +89,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
             "Directory for the files of JetStream",
         )),
         about: "The same as `jetstream.store_dir`.",
-        is_unset: values::is_zero_value,
         effect: Effect::Set(|draft, value| set_directory(&mut draft.jetstream, value)),
         #[cfg(test)]
         tests: &[
@@ -122,7 +122,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         about: "Directory for the files. The default is `$STATE_DIRECTORY`, or else `$TMPDIR/nats`, in a \
                 cluster with `/member-NAME`.",
         example: "\"/var/lib/gnatsd\"",
-        is_unset: values::is_zero_value,
         effect: Effect::Set(set_directory),
         #[cfg(test)]
         tests: &[reads("jetstream { store: x }", |o| {
@@ -134,7 +133,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         keys: &["max_memory_store", "max_mem_store", "max_mem"],
         about: "Bytes of all streams in memory. The default is 75 % of the memory.",
         example: "1GB",
-        is_unset: values::is_empty_or_false,
         change: Change::Live,
         effect: Effect::Read(|jetstream, entry, findings| {
             jetstream.options.max_memory = size(entry, findings);
@@ -150,7 +148,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         about: "Bytes of all streams in files. The default is 75 % of the free space and the \
                 store at the start, including the files of nats-server.",
         example: "10GB",
-        is_unset: values::is_empty_or_false,
         change: Change::Live,
         effect: Effect::Read(|jetstream, entry, findings| {
             jetstream.options.max_storage = size(entry, findings);
@@ -167,7 +164,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
                 write, and the sync follows within that time. Streams with several \
                 replicas always wait for the sync.",
         default: "always",
-        is_unset: values::is_empty_or_false,
         is_duration: true,
         change: Change::Live,
         effect: Effect::Set(|jetstream, value| {
@@ -198,7 +194,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         about: "JetStream domain of this server or its cluster. Clients find it in INFO, and can send requests to \
                 `$JS.<domain>.API`.",
         example: "\"hub\"",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Read(|jetstream, entry, findings| {
             let position = &entry.value.position;
@@ -217,7 +212,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
     },
     Opt {
         keys: &["limits"],
-        is_unset: values::is_zero_value,
         about: "Limits for each stream and consumer.",
         example: "{\n  batch: {\n    max_msgs: 1000\n    max_inflight_per_stream: 50\n    \
                   max_inflight_total: 1000\n    timeout: \"10s\"\n  }\n}",
@@ -239,7 +233,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         about: "Key with which all files are encrypted. Take a long random text, from the environment.",
         example: "\"6dYfBV0zzEkR3vxZCNjxmnVh\"",
         is_secret: true,
-        is_unset: |it| values::is_zero_value(it) || values::is_disabled(it),
         if_unset_by_variable: Some("the variable has no key, so the store is not encrypted"),
         effect: Effect::Set(|jetstream, value| {
             jetstream.keys.key = Secret::new(values::text(value)?);
@@ -267,7 +260,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         about: "The former `key`, for the first start after a change.",
         example: "\"aLmT0Zbr8EgpU5qwc1HJxs7N\"",
         is_secret: true,
-        is_unset: |it| values::is_zero_value(it) || values::is_disabled(it),
         effect: Effect::Set(|jetstream, value| {
             jetstream.keys.previous = Some(Secret::new(values::text(value)?));
             Ok(())
@@ -283,7 +275,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         keys: &["cipher"],
         about: "Cipher for what is written with a `key`: `chachapoly` (or `chacha`), or `aes`.",
         default: "chachapoly",
-        is_unset: values::is_zero_value,
         effect: Effect::Set(|jetstream, value| {
             jetstream.keys.cipher = match &*values::text(value)?.to_ascii_lowercase() {
                 "chacha" | "chachapoly" => Cipher::ChaCha,
@@ -322,21 +313,20 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
     Opt {
         keys: &["extension_hint"],
         about: "Only `no_extend` works.",
-        ignores_invalid: true,
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             let at = &entry.value.position;
             let hint = findings.take(at, values::text(&entry.value.value));
             let hint = hint.unwrap_or_default().to_lowercase();
             draft.extension = (hint == "will_extend").then(|| at.clone());
-            if !["", "no_extend"].contains(&&*hint) {
-                findings.missing(&format!("{at}: \"extension_hint\""), FIXED_REPLICATION);
+            if hint != "no_extend" {
+                findings.missing(&format!("{at}: \"extension_hint\""), NO_EXTENSION);
             }
         }),
         #[cfg(test)]
         tests: &[warns(
             "jetstream { extension_hint: will_extend }",
-            FIXED_REPLICATION,
+            NO_EXTENSION,
         )],
         ..Opt::NEW
     },
@@ -344,8 +334,6 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
         keys: &["unique_tag"],
         about: "Start of the `server_tags` in which the holders of a stream must differ.",
         example: "\"az:\"",
-        ignores_invalid: true,
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|jetstream, value| {
             jetstream.options.unique_tag = values::text(value)?.trim().to_lowercase();
@@ -436,7 +424,6 @@ pub(crate) const LIMITS: &[Opt<JetStreamOptions>] = &[
     Opt {
         keys: &["max_ha_assets"],
         about: "Most replicated streams on this member.",
-        ignores_invalid: true,
         change: Change::Live,
         effect: Effect::Set(|options, value| {
             options.max_ha_assets = count(value)?;
@@ -450,7 +437,6 @@ pub(crate) const LIMITS: &[Opt<JetStreamOptions>] = &[
     },
     Opt {
         keys: &["batch"],
-        is_unset: values::is_zero_value,
         about: "Limits of atomic batches.",
         change: Change::Live,
         effect: Effect::Read(|options, entry, findings| {
@@ -473,7 +459,6 @@ pub(crate) const BATCH: &[Opt<BatchLimits>] = &[
         keys: &["max_msgs"],
         about: "Messages in a batch.",
         default: "1000",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|limits, value| {
             limits.max_msgs = count(value)?.unwrap_or(limits.max_msgs);
@@ -490,7 +475,6 @@ pub(crate) const BATCH: &[Opt<BatchLimits>] = &[
         keys: &["max_inflight_per_stream"],
         about: "Open batches of a stream.",
         default: "50",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|limits, value| {
             limits.max_inflight_per_stream =
@@ -509,7 +493,6 @@ pub(crate) const BATCH: &[Opt<BatchLimits>] = &[
         about: "Open batches of the server. 0 means 1000, of which one of several accounts gets half \
                 of the free ones, but at least those of one stream.",
         default: "0",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|limits, value| {
             if let Some(total) = count(value)? {
@@ -533,7 +516,6 @@ pub(crate) const BATCH: &[Opt<BatchLimits>] = &[
         about: "Silence that ends a batch.",
         default: "\"10s\"",
         is_duration: true,
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|limits, value| {
             limits.timeout = nanos(value)?.unwrap_or(limits.timeout);

@@ -12,7 +12,7 @@ use gnatsd_core::accounts::DEFAULT_ACCOUNT;
 use gnatsd_core::leaf::Version;
 
 use super::tls;
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::conf::Entry;
 use crate::draft::Draft;
 use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS};
@@ -36,8 +36,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
     about: "Block for leaf nodes. With a port, this server is a hub that accepts leaves. \
                 With `remotes`, it is a leaf that connects to hubs. It can be both.",
     change: Change::Live,
-    inside: Some(|key| block::option_name(&[BLOCK], key)),
-    is_unset: |value| values::is_zero_value(value) || values::is_disabled(value),
     effect: Effect::Read(read_block),
     #[cfg(test)]
     tests: &[
@@ -53,6 +51,7 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
         keys: &["listen"],
         about: "Address and port on which a hub accepts leaves, such as `0.0.0.0:7422`. It \
                 replaces `host` and `port`.",
+        needs_value: true,
         effect: Effect::Set(|draft, value| {
             let (host, number) = listen(value)?;
             draft.options.port = port(number)?;
@@ -87,6 +86,7 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
         about: "Port on which a hub accepts leaves, usually 7422. Without it, no leaf can \
                 connect, not even over WebSocket.",
         example: "7422",
+        needs_value: true,
         effect: Effect::Set(|draft, value| {
             draft.options.port = port(int(value)?)?;
             Ok(())
@@ -135,8 +135,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
                 the `account` that the leaf joins. For several leaves, it has a list `users` of \
                 blocks with `user`, `password` and `account`. `timeout` limits the time for a \
                 login. Without users here, leaves log in like clients.",
-        inside: Some(|key| block::option_name(login::TABLES, key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(login::read),
         #[cfg(test)]
         tests: &[
@@ -166,8 +166,8 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
         keys: &["tls"],
         about: "Block with the certificate of the port for leaves, which then demands TLS. It \
                 has the keys of the `tls` block for clients, which does not apply to this port.",
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.options.tls = tls::read_block(entry, tls::Port::Clients, findings);
         }),
@@ -254,8 +254,9 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
                 such as `{mode: s2_auto, rtt_thresholds: [\"50ms\"]}` sets another time.",
         default: "\"s2_auto\"",
         change: Change::NewConnections,
-        effect: Effect::Read(|draft, entry, findings| {
-            draft.options.compression = compression::read(entry, findings);
+        effect: Effect::Set(|draft, value| {
+            draft.options.compression = compression::read(value)?;
+            Ok(())
         }),
         #[cfg(test)]
         tests: &[
@@ -267,9 +268,10 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
                     .iter()
                     .any(|it| it.compression.compresses(Duration::from_millis(2)))
             }),
-            warns(
+            fails(
                 "leaf { port: 1, compression: zip }",
-                "compression must be off, accept",
+                "1:30: compression must be off, accept, s2_auto or s2_fast, true or false, or a \
+                 block with mode and rtt_thresholds, not the string \"zip\"",
             ),
         ],
         ..Opt::NEW
@@ -278,7 +280,6 @@ pub(crate) const BLOCK: &[Opt<LeafDraft>] = &[
         keys: &["min_version", "minimum_version"],
         about: "Oldest version of a leaf that this hub accepts.",
         example: "\"2.10.0\"",
-        is_unset: values::is_zero_value,
         change: Change::NewConnections,
         effect: Effect::Set(|draft, value| {
             let version = Version::parse(text(value)?).filter(|it| *it >= VERSION_IN_CONNECT);

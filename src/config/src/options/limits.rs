@@ -9,7 +9,7 @@ use crate::block::{Change, Effect, Opt};
 use crate::conf::Value;
 use crate::draft::Draft;
 use crate::error::Reason;
-use crate::settings::{CONNECTIONS_MAX_DEFAULT, Options, WRITE_DEADLINE_DEFAULT};
+use crate::settings::{Options, WRITE_DEADLINE_DEFAULT};
 #[cfg(test)]
 use crate::test_support::{does_nothing, fails, reads, warns};
 use crate::values::{self, bool, bytes, int, positive_or, seconds_or_duration, text};
@@ -172,7 +172,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 have the same effect, and retry does not exist.",
         default: "default",
         change: Change::Live,
-        is_unset: values::is_zero_value,
         effect: Effect::Read(|_, entry, findings| {
             let position = &entry.value.position;
             match findings.take(position, text(&entry.value.value)) {
@@ -216,23 +215,25 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["max_connections", "max_conn"],
-        about: "Maximum number of client connections. A negative number means no limit.",
+        about: "Maximum number of client connections. With 0, only other servers can connect.",
         default: "65536",
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
-            draft.options.max_connections = match int(value)? {
-                0 => CONNECTIONS_MAX_DEFAULT,
-                number => number,
-            };
+            // A negative number admits nobody in nats-server 2.14, and everybody in older versions.
+            let wanted = "0 for no clients, or a limit such as 1000000";
+            draft.options.max_connections =
+                usize::try_from(int(value)?).map_err(|_| values::wrong_value(value, wanted))?;
             Ok(())
         }),
         #[cfg(test)]
         tests: &[
             reads("max_conn: 3K", |o| o.max_connections == 3000),
-            reads("max_connections: -1", |o| o.max_connections == -1),
-            reads("max_connections: 0", |o| {
-                o.max_connections == CONNECTIONS_MAX_DEFAULT
-            }),
+            reads("max_connections: 0", |o| o.max_connections == 0),
+            fails(
+                "max_connections: -1",
+                "1:18: max_connections must be 0 for no clients, or a limit such as 1000000, not the \
+                 number -1",
+            ),
         ],
         ..Opt::NEW
     },
@@ -260,7 +261,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 bytes. 0 means no limit.",
         default: "1gb",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.limits.subscription_bytes_max = positive_or(bytes(value)?.max(0), 0)?;
             Ok(())
@@ -288,7 +288,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 means no limit.",
         default: "0",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.max_client_memory = bytes(value)?;
             Ok(())
@@ -306,7 +305,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 a longer one. 0 means no limit.",
         default: "0",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             draft.options.limits.subscription_tokens_max = positive_or(int(value)?.max(0), 0)?;
             Ok(())
@@ -325,7 +323,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Whether message headers are disabled. Clients then cannot publish them, and get no status \
                 for a request without responders.",
         default: "false",
-        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.no_header_support = bool(value)?;
             Ok(())
@@ -393,7 +390,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 period, which is never cut short. The server waits at most 1 s between two clients.",
         default: "120s",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(120);
             draft.options.lame_duck_duration = seconds_or_duration(value, default)?;
@@ -422,7 +418,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Time in lame duck mode before the first client is closed.",
         default: "10s",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
             let default = Duration::from_secs(10);
             draft.options.lame_duck_grace_period = seconds_or_duration(value, default)?;

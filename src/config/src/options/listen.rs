@@ -51,6 +51,7 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Port for clients. -1 selects a free port.",
         default: "4222",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|draft, value| {
             draft.options.port = client_port(int(value)?)?;
             Ok(())
@@ -76,6 +77,7 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Address and port in one value. A port alone leaves the address as it is.",
         example: "\"0.0.0.0:4222\"",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|draft, value| {
             let (host, port) = listen(value)?;
             draft.options.port = client_port(port)?;

@@ -51,16 +51,15 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Size in bytes at which the log file is rotated. 0 means no limit.",
         default: "0",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.log_size_limit = positive_or(values::bytes(value)?, 0)?;
+            draft.options.log_size_limit = positive_or(values::bytes(value)?.max(0), 0)?;
             Ok(())
         }),
         #[cfg(test)]
         tests: &[
             reads("log_size_limit: 1mb", |o| o.log_size_limit == 1 << 20),
             reads("--log_size_limit 9", |o| o.log_size_limit == 9),
-            fails("log_size_limit: -1", "1:17: log_size_limit: -1 is negative"),
+            reads("log_size_limit: -1", |o| o.log_size_limit == 0),
         ],
         ..Opt::NEW
     },
@@ -69,9 +68,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Number of log files that rotation keeps. 0 means no limit.",
         default: "0",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.log_files_max = positive_or(int(value)?, 0)?;
+            draft.options.log_files_max = positive_or(int(value)?.max(0), 0)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -90,7 +88,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Whether to log to the syslog daemon of the machine. A log file takes precedence.",
         default: "false",
         change: Change::Live,
-        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.syslog = bool(value)?;
             Ok(())
@@ -115,7 +112,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 precedence.",
         example: "\"udp://localhost:514\"",
         change: Change::Live,
-        is_unset: values::is_false_or_0,
         effect: Effect::Set(|draft, value| {
             let address = text(value)?;
             draft.options.remote_syslog = (!address.is_empty()).then(|| address.to_owned());
@@ -218,7 +214,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 trace_verbose adds nothing.",
         default: "false",
         change: Change::Live,
-        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.trace = bool(value)?;
             Ok(())
@@ -270,9 +265,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Maximum length of a message in the trace, in bytes. 0 means no limit.",
         default: "0",
         change: Change::Live,
-        is_unset: values::is_empty_or_false,
         effect: Effect::Set(|draft, value| {
-            draft.options.traced_bytes_max = positive_or(int(value)?, 0)?;
+            draft.options.traced_bytes_max = positive_or(int(value)?.max(0), 0)?;
             Ok(())
         }),
         #[cfg(test)]
@@ -288,7 +282,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 switches the trace on, unless `trace` is given.",
         default: "false",
         change: Change::Live,
-        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.traces_only_headers = bool(value)?;
             Ok(())

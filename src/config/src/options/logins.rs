@@ -31,8 +31,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["authorization"],
         about: "Clients log in with a single user, a token, or a list of users.",
-        inside: Some(|key| block::option_name(&[BLOCK], key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| read_block(draft, &entry.value, findings)),
         #[cfg(test)]
         tests: &[
@@ -129,6 +129,7 @@ pub(crate) const BLOCK: &[Opt<Logins>] = &[
         about: "Name of the single user.",
         example: "\"derek\"",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|logins, value| {
             logins.authorization.user = text(value)?.to_owned();
             Ok(())
@@ -155,6 +156,7 @@ pub(crate) const BLOCK: &[Opt<Logins>] = &[
         example: "\"T0pS3cr3t\"",
         is_secret: true,
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|logins, value| {
             logins.authorization.password = Secret::new(text(value)?);
             Ok(())
@@ -181,6 +183,7 @@ pub(crate) const BLOCK: &[Opt<Logins>] = &[
         example: "\"S3Cr3T0k3n\"",
         is_secret: true,
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|logins, value| {
             logins.authorization.token = Secret::new(text(value)?);
             Ok(())
@@ -198,8 +201,8 @@ pub(crate) const BLOCK: &[Opt<Logins>] = &[
         keys: &["default_permissions", "default_permission", "permissions"],
         about: "Permissions of users who have none of their own. Without this key, they may do everything.",
         example: "{publish: \"SANDBOX.*\", subscribe: \"_INBOX.>\"}",
-        inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|logins, entry, findings| {
             let permissions = permissions::read(&entry.value, findings);
             logins.default = Some((entry.key_position.clone(), permissions));
@@ -225,6 +228,7 @@ pub(crate) const BLOCK: &[Opt<Logins>] = &[
   }}
 ]"#,
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(read_users),
         #[cfg(test)]
         tests: &[
@@ -255,8 +259,6 @@ pub(crate) const BLOCK: &[Opt<Logins>] = &[
         keys: &["auth_callout", "auth_hook"],
         about: "Block that lets a service of yours decide about each login, and choose the \
                 account and the permissions of the client.",
-        is_unset: values::is_zero_value,
-        inside: Some(|key| block::option_name(&[callout::BLOCK], key)),
         effect: Effect::Read(callout::read),
         #[cfg(test)]
         tests: &[fails(
@@ -303,6 +305,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
         about: "Name of the user.",
         example: "\"alice\"",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|user, value| {
             user.name = text(value)?.to_owned();
             Ok(())
@@ -320,6 +323,7 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
         example: "\"$2a$04$abcdefghijklmnopqrstuuLZYjhNQAOdpbzt4WxWlUHjv1wsyH5DG\"",
         is_secret: true,
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|user, value| {
             user.password = Secret::new(text(value)?);
             Ok(())
@@ -352,8 +356,8 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
         keys: &["permissions", "permission", "authorization"],
         about: "Subjects that the user may publish and subscribe to.",
         example: "{publish: \">\", subscribe: \">\"}",
-        inside: Some(|key| block::option_name(&[permissions::BLOCK], key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|user, entry, findings| {
             user.permissions = permissions::read(&entry.value, findings);
         }),
@@ -369,7 +373,6 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
         about: "Kinds of connections that the user may use: STANDARD, WEBSOCKET, MQTT, MQTT_WS, LEAFNODE or LEAFNODE_WS.",
         example: "[\"STANDARD\"]",
         change: Change::Live,
-        is_unset: values::is_zero_value,
         effect: Effect::Read(|user, entry, findings| {
             let value = &entry.value;
             if let Some(types) = findings.take(&value.position, connection_types(&value.value)) {
@@ -391,7 +394,13 @@ pub(crate) const USER: &[Opt<UserDraft>] = &[
             ),
             reads(
                 "authorization { users: [{user: a, password: c, clients: IN_PROCESS}] }",
-                |o| o.authorization.users == Some(Vec::new()),
+                |o| {
+                    o.authorization
+                        .users
+                        .iter()
+                        .flatten()
+                        .all(|it| it.transport == Some(Vec::new()))
+                },
             ),
             warns(
                 "authorization { users: [{user: a, password: b, clients: [WEBSOCKET]}] }",

@@ -3,7 +3,7 @@
 use gnatsd_access::auth::Authorization;
 use gnatsd_core::auth::Secret;
 
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::cli::ValueKind;
 use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
@@ -13,7 +13,7 @@ use crate::findings::Findings;
 use crate::flag::{Flag, Section};
 use crate::settings::monitoring::CLOSED_MAX_DEFAULT;
 #[cfg(test)]
-use crate::test_support::{fails, reads, warns};
+use crate::test_support::{fails, reads};
 use crate::values::{self, int, listen, port, text};
 
 /// Options for the monitoring port.
@@ -113,10 +113,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["http_base_path"],
-        ignores_invalid: true,
         about: "Path in front of all monitoring pages, for a reverse proxy.",
         example: "\"/nats\"",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.options.monitoring.base_path = text(value)?.to_owned();
@@ -131,8 +129,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["http_authorization"],
         about: "Login for all monitoring pages except /healthz: a user and a password, or a token.",
-        inside: Some(|key| block::option_name(&[LOGIN], key)),
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(read_login),
         #[cfg(test)]
         tests: &[
@@ -154,7 +152,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["metrics_prefix"],
         about: "Start of all names in /metrics. Dashboards for the Helm chart of NATS need \"nats\".",
         default: "\"gnatsd\"",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             let prefix = text(value)?.trim_end_matches('_');
@@ -187,7 +184,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         keys: &["sample_subjects"],
         about: "Estimate the busiest subjects, and show them in /subjectz and on the start page.",
         default: "false",
-        is_unset: values::is_empty_or_0,
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.options.monitoring.samples_subjects = values::bool(value)?;
@@ -201,10 +197,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     },
     Opt {
         keys: &["max_closed_clients"],
-        ignores_invalid: true,
         about: "Number of closed connections that /connz lists. Each takes about 350 bytes.",
         default: "10000",
-        is_unset: values::is_empty_or_false,
         change: Change::Live,
         effect: Effect::Set(|draft, value| {
             draft.options.monitoring.closed_max =
@@ -214,19 +208,17 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         #[cfg(test)]
         tests: &[
             reads("max_closed_clients: 8", |o| o.monitoring.closed_max == 8),
-            warns(
+            fails(
                 "max_closed_clients: -1",
-                "-1 is negative; the value is ignored",
+                "1:21: max_closed_clients: -1 is negative",
             ),
         ],
         ..Opt::NEW
     },
     Opt {
         keys: &["server_tags"],
-        ignores_invalid: true,
         about: "Tags for /varz and the placement of streams, in lowercase.",
         example: "[\"region:north\"]",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Read(read_tags),
         #[cfg(test)]
@@ -235,16 +227,17 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 o.monitoring.tags == ["a", "b", "1.50"]
             }),
             reads("server_tags: a", |o| o.monitoring.tags == ["a"]),
-            warns("server_tags { a: 1 }", "the value is ignored"),
+            fails(
+                "server_tags { a: 1 }",
+                "1:13: server_tags must be a string or a list of strings, not a block",
+            ),
         ],
         ..Opt::NEW
     },
     Opt {
         keys: &["server_metadata"],
-        ignores_invalid: true,
         about: "Names and values that /varz shows.",
         example: "{ rack: \"r7\" }",
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Read(read_metadata),
         #[cfg(test)]
@@ -262,6 +255,7 @@ pub(crate) const LOGIN: &[Opt<Authorization>] = &[
         about: "Name of the user, for basic authentication.",
         example: "\"operator\"",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|login, value| {
             let name = text(value)?;
             // Basic authentication ends the name at the first colon.
@@ -286,6 +280,7 @@ pub(crate) const LOGIN: &[Opt<Authorization>] = &[
         example: "\"T0pS3cr3t\"",
         is_secret: true,
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|login, value| {
             login.password = Secret::new(text(value)?);
             Ok(())
@@ -305,6 +300,7 @@ pub(crate) const LOGIN: &[Opt<Authorization>] = &[
         example: "\"s3cr3t\"",
         is_secret: true,
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|login, value| {
             login.token = Secret::new(text(value)?);
             Ok(())

@@ -5,8 +5,8 @@ use std::time::Duration;
 use gnatsd_core::accounts::check_domain;
 use gnatsd_core::mqtt::MqttConfig;
 
-use super::{logins, port_logins, tls};
-use crate::block::{self, Change, Effect, Opt};
+use super::{port_logins, tls};
+use crate::block::{Change, Effect, Opt};
 use crate::conf::Entry;
 use crate::draft::Draft;
 use crate::entries::{self, STRICT};
@@ -26,8 +26,6 @@ const REPLICAS_MAX: u8 = 5;
 pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
     keys: &["mqtt"],
     about: "Port for MQTT clients. Sessions, QoS 1 and 2 and retained messages need JetStream. If a reload removes it, its clients are closed.",
-    inside: Some(|key| block::option_name(&[BLOCK], key)),
-    is_unset: |value| values::is_zero_value(value) || values::is_disabled(value),
     change: Change::Live,
     effect: Effect::Read(read_block),
     #[cfg(test)]
@@ -44,6 +42,7 @@ pub(crate) const BLOCK: &[Opt<MqttOptions>] = &[
         keys: &["listen"],
         about: "Address and port in one value.",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|mqtt, value| {
             let (host, number) = listen(value)?;
             mqtt.port = port(number)?;
@@ -78,6 +77,7 @@ pub(crate) const BLOCK: &[Opt<MqttOptions>] = &[
         about: "Port to listen on, usually 1883. -1 selects a free one. Without a port, the block has no effect.",
         example: "1883",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|mqtt, value| {
             mqtt.port = port(int(value)?)?;
             Ok(())
@@ -93,7 +93,7 @@ pub(crate) const BLOCK: &[Opt<MqttOptions>] = &[
         keys: &["tls"],
         about: "TLS for this port, with the keys of the `tls` block. The handshake always comes first.",
         change: Change::NewConnections,
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
+        needs_value: true,
         effect: Effect::Read(|mqtt, entry, findings| {
             mqtt.tls = tls::read_block(entry, tls::Port::Clients, findings);
         }),
@@ -109,7 +109,7 @@ pub(crate) const BLOCK: &[Opt<MqttOptions>] = &[
         about: "Block with `user` and `password`, or `token`, and `timeout`. They replace those of the \
                 server on this port. A client sends a token as its password.",
         change: Change::Live,
-        inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
+        needs_value: true,
         effect: Effect::Read(|mqtt, entry, findings| {
             mqtt.is_open_on_purpose = port_logins::asks_for_nothing(entry);
             mqtt.auth_timeout = port_logins::read("mqtt", &mut mqtt.authorization, entry, findings);
@@ -233,7 +233,7 @@ pub(crate) const BLOCK: &[Opt<MqttOptions>] = &[
         change: Change::Live,
         effect: Effect::Set(|mqtt, value| {
             let count = int(value)?;
-            mqtt.stream_replicas = match positive_or(count, 0)? {
+            mqtt.stream_replicas = match positive_or(count.max(0), 0)? {
                 0 => None,
                 replicas @ ..=REPLICAS_MAX => Some(replicas),
                 _ => return Err(Reason::TooLarge(count)),

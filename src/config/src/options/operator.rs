@@ -12,7 +12,7 @@ use gnatsd_core::auth::Secret;
 use gnatsd_host::files;
 
 use super::tls;
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::conf::{Entry, Value};
 use crate::draft::Draft;
 use crate::entries::{self, Unknown};
@@ -20,7 +20,7 @@ use crate::error::Reason;
 use crate::findings::Findings;
 use crate::settings::{JwtSource, ResolverOptions, VERSION};
 #[cfg(test)]
-use crate::test_support::fails;
+use crate::test_support::{fails, warns};
 use crate::url::parse_http;
 use crate::values::{self, text};
 
@@ -41,7 +41,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "JWT of the operator whose accounts this server admits, the path of a file with \
                 it, or a list of these. Clients then log in with JWTs, and the file can have no \
                 users.",
-        is_unset: values::is_zero_value,
         effect: Effect::Read(read_operators),
         #[cfg(test)]
         tests: &[fails(
@@ -56,11 +55,10 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 stores those that you push, and one with `type: cache` gets them from members that \
                 have `full`. `URL(https://host/path/)` fetches them from an account server. With \
                 `MEMORY`, the server has only those in `resolver_preload`.",
-        is_unset: values::is_zero_value,
         effect: Effect::Read(read_resolver),
         #[cfg(test)]
         tests: &[
-            fails("resolver MEMORY", "1:10: resolver needs an operator"),
+            fails("resolver { dir: d }", "1:10: resolver needs an operator"),
             fails(
                 "resolver URL(ftp://h)",
                 "1:10: invalid URL of the resolver: the scheme is neither http nor https",
@@ -73,16 +71,14 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Block for the requests of the resolver `URL`. `ca_file` names the authority of the \
                 account server, in place of those of the system. `cert_file` and `key_file` are \
                 for one that verifies its clients.",
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
-        is_unset: values::is_zero_value,
         change: Change::Live,
         effect: Effect::Read(|draft, entry, findings| {
             draft.operator.tls = tls::read_block(entry, tls::Port::Remote, findings);
         }),
         #[cfg(test)]
-        tests: &[fails(
+        tests: &[warns(
             "resolver_tls { ca_file: f }",
-            "1:14: resolver_tls needs an operator",
+            "resolver_tls has no effect without an operator",
         )],
         ..Opt::NEW
     },
@@ -91,7 +87,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Block with JWTs of accounts that the server has without a push, each under its \
                 public key. It usually has that of the system account.",
         change: Change::Live,
-        is_unset: values::is_zero_value,
         effect: Effect::Read(read_preload),
         #[cfg(test)]
         tests: &[fails(
@@ -105,7 +100,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Bearer JWT of a user, as which clients without a JWT log in. In an account with \
                 an auth service, it lets that service check their passwords.",
         change: Change::NewConnections,
-        is_unset: values::is_zero_value,
         effect: Effect::Read(|draft, entry, findings| {
             if !entry.is_variable {
                 draft.operator.trust.default_sentinel =
@@ -140,6 +134,7 @@ pub(crate) const RESOLVER: &[Opt<ResolverOptions>] = &[
         keys: &["dir"],
         about: "Directory in which the resolver `full` or `cache` keeps one file for each account. Each \
                 server needs its own.",
+        needs_value: true,
         effect: Effect::Set(|resolver, value| {
             resolver.directory = values::path(text(value)?);
             Ok(())
@@ -326,7 +321,7 @@ fn read_resolver(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
                 .last();
             let named = named
                 .map(|it| &it.value.value)
-                .filter(|it| !values::is_zero_value(it));
+                .filter(|it| !values::is_empty(it));
             named.map_or(Ok("full"), text)
         }
         Value::String(name) => Ok(name.as_str()),

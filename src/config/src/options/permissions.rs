@@ -39,6 +39,7 @@ pub(crate) const BLOCK: &[Opt<PermissionsDraft>] = &[
                 subjects in it.",
         example: "{deny: \"admin.>\"}",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.publish = read_side(&entry.value, Queues::No, findings);
         }),
@@ -55,6 +56,7 @@ pub(crate) const BLOCK: &[Opt<PermissionsDraft>] = &[
                 follow a subject.",
         example: "{allow: [\"req.>\", \"jobs workers.*\"], deny: \"req.secret\"}",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.subscribe = read_side(&entry.value, Queues::Yes, findings);
         }),
@@ -71,6 +73,7 @@ pub(crate) const BLOCK: &[Opt<PermissionsDraft>] = &[
                 within two minutes.",
         example: "{max: 1, expires: \"2m\"}",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.responses = read_responses(&entry.value, findings);
         }),
@@ -107,6 +110,7 @@ pub(crate) const SIDE: &[Opt<SideDraft>] = &[
         about: "Allowed subjects. Without this key, all subjects are allowed.",
         example: "\"req.>\"",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|side, entry, findings| {
             side.allow = read_subjects(&entry.value, SUBJECTS, side.queues, findings);
         }),
@@ -122,6 +126,7 @@ pub(crate) const SIDE: &[Opt<SideDraft>] = &[
         about: "Denied subjects, also if they are allowed.",
         example: "\"req.secret\"",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|side, entry, findings| {
             side.deny = read_subjects(&entry.value, SUBJECTS, side.queues, findings);
         }),

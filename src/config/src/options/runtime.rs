@@ -53,7 +53,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 `gnatsd_<pid>.ports`.",
         example: "\"/run/gnatsd\"",
         change: Change::Live,
-        is_unset: values::is_false_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.ports_file_dir = path(text(value)?);
             Ok(())
@@ -111,7 +110,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 if they use all CPUs that the process may use, no CPU quota applies, \
                 and no filter for system calls forbids it.",
         default: "auto",
-        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|draft, value| {
             draft.options.pin = match &*values::unquoted(value) {
                 // `on` and `off` are booleans.

@@ -82,9 +82,9 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
                 o.accounts.default_domains["$G"] == "hub"
             }),
             warns("default_js_domain { A: b }", "which is an unknown account"),
-            warns(
+            fails(
                 "default_js_domain { '$G': 'a.b' }",
-                "default_js_domain needs",
+                "1:27: default_js_domain needs a block with the name of a domain for each account",
             ),
         ],
         ..Opt::NEW
@@ -184,13 +184,7 @@ pub(crate) fn check_ocsp(file: &Map, draft: &Draft) -> Option<ConfigError> {
 }
 
 fn read_feature_flags(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
-    // Earlier versions have accepted any value.
-    let map = values::map(&entry.value.value).inspect_err(|it| {
-        findings.ignore(
-            &entry.value.position,
-            &it.clone().of_key(&entry.key).to_string(),
-        )
-    });
+    let map = findings.take(&entry.value.position, values::map(&entry.value.value));
     let mut has_others = false;
     for flag in map.iter().flat_map(|it| it.iter()) {
         match (&*flag.key, values::bool(&flag.value.value)) {
@@ -209,21 +203,17 @@ const FEATURE_FLAGS: &str = "of the feature_flags, only js_ack_fc_v2 is supporte
 /// Warning text for the unsupported OCSP options.
 const OCSP: &str = "the server sends no OCSP responses with its certificate";
 
-/// Earlier releases have ignored the option, so a mistake in it only causes a warning.
 fn read_default_domains(draft: &mut Draft, entry: &Entry, findings: &mut Findings) {
     let text = "default_js_domain needs a block with the name of a domain for each account";
-    let Ok(map) = values::map(&entry.value.value) else {
-        let reason = values::wrong_type(&entry.value.value, "a block").of_key(&entry.key);
-        return findings.ignore(&entry.value.position, &reason.to_string());
-    };
-    for item in map.iter() {
+    let map = findings.take(&entry.value.position, values::map(&entry.value.value));
+    for item in map.iter().flat_map(|it| it.iter()) {
         let at = &item.value.position;
         match values::text(&item.value.value) {
             Ok(domain) if domain.is_empty() || check_domain(domain).is_ok() => {
                 let named = (item.key.as_str().into(), domain.to_owned(), at.clone());
                 draft.accounts.default_domains.push(named);
             }
-            _ => findings.ignore(at, text),
+            _ => findings.refuse(at, Reason::Account(text.into())),
         }
     }
 }

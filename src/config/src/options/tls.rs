@@ -8,7 +8,7 @@ use gnatsd_access::tls::{
 };
 use gnatsd_core::duration::parse_go_duration;
 
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::cli::ValueKind;
 use crate::conf::{Entry, Located, Value};
 use crate::draft::Draft;
@@ -30,8 +30,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["tls"],
         about: "Clients connect over TLS.",
-        inside: Some(|key| block::option_name(&[BLOCK], key)),
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.options.tls = read_block(entry, Port::Clients, findings);
         }),
@@ -169,7 +169,6 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
                 is valid for the name that it asks for (SNI), or else the first of all.",
         example: "[{cert_file: \"certs/server-cert.pem\", key_file: \"certs/server-key.pem\"}]",
         change: Change::NewConnections,
-        is_unset: values::is_zero_value,
         effect: Effect::Read(certs::read),
         #[cfg(test)]
         tests: &[
@@ -243,6 +242,7 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
                 never asks for one.",
         default: "false",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|tls, value| {
             tls.verifies_optionally =
                 text(value).is_ok_and(|it| it.eq_ignore_ascii_case("optional"));
@@ -268,6 +268,7 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
                 required.",
         default: "false",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|tls, value| {
             tls.verify_and_map = bool(value)?;
             Ok(())
@@ -335,6 +336,7 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
         about: "Accept only clients with these public keys, given by their SHA-256 digests.",
         example: "[\"9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08\"]",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|tls, entry, findings| {
             let value = &entry.value;
             let wanted = "a list of SHA-256 digests";
@@ -361,6 +363,7 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
         about: "Cipher suites, the preferred ones first. `gnatsd --help_tls` lists their names.",
         example: "[\"TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256\"]",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|tls, entry, findings| {
             if let Some(names) = names("cipher_suites", entry, findings) {
                 check_name_lists(&names, &[], entry, findings);
@@ -389,6 +392,7 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
         about: "Curves, the preferred ones first. `gnatsd --help_tls` lists their names.",
         example: "[\"X25519\", \"CurveP256\"]",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|tls, entry, findings| {
             if let Some(names) = names("curve_preferences", entry, findings) {
                 check_name_lists(&[], &names, entry, findings);
@@ -408,7 +412,6 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
         about: "Oldest version of TLS that clients may use: 1.2 or 1.3.",
         default: "\"1.2\"",
         change: Change::NewConnections,
-        is_unset: values::is_zero_value,
         effect: Effect::Set(|tls, value| {
             tls.min_version = min_version(value)?;
             Ok(())
@@ -515,11 +518,10 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["verify_cert_and_check_known_urls"],
-        about: "Only in `cluster`: whether a server that connects must present a certificate with a DNS name \
+        about: "Only in `cluster` and `gateway`: whether a server that connects must present a certificate with a DNS name \
                 that matches a host in `routes`. With `verify_and_map`, one of the two checks must pass.",
         default: "false",
         change: Change::Live,
-        is_unset: values::is_empty_or_0,
         effect: Effect::Set(|tls, value| {
             tls.checks_known_urls = bool(value)?;
             Ok(())
@@ -539,12 +541,11 @@ pub(crate) const BLOCK: &[Opt<TlsOptions>] = &[
     },
     Opt {
         keys: &["insecure"],
-        about: "Only in `cluster` and in a remote: \
+        about: "Only in `cluster`, `gateway` and a remote: \
                 whether the certificate of a server that this one connects to is accepted \
                 without verification. `pinned_certs` still applies, and servers that connect are still verified.",
         default: "false",
         change: Change::NewConnections,
-        is_unset: values::is_empty_or_0,
         effect: Effect::Read(|tls, entry, findings| match bool(&entry.value.value) {
             Ok(insecure) => tls.insecure = insecure,
             Err(reason) => {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use gnatsd_access::websocket::{Origin, check_field};
 
-use super::{logins, port_logins, tls};
+use super::{port_logins, tls};
 use crate::block::{self, Change, Effect, Opt};
 use crate::conf::{Entry, Value};
 use crate::draft::Draft;
@@ -24,8 +24,6 @@ const NO_PORT: &str = "websocket has no port, so clients cannot connect over Web
 pub(crate) const OPTIONS: &[Opt<Draft>] = &[Opt {
     keys: &["websocket", "ws"],
     about: "Port for browsers and other WebSocket clients. If a reload removes it, its clients are closed.",
-    inside: Some(|key| block::option_name(&[BLOCK], key)),
-    is_unset: |value| values::is_zero_value(value) || values::is_disabled(value),
     change: Change::Live,
     effect: Effect::Read(read_block),
     #[cfg(test)]
@@ -58,6 +56,7 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
         keys: &["listen"],
         about: "Address and port in one value.",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|websocket, value| {
             let (host, number) = listen(value)?;
             websocket.port = port(number)?;
@@ -97,6 +96,7 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
         about: "Port to listen on. -1 selects a free one. Without a port, the block has no effect.",
         example: "8080",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|websocket, value| {
             websocket.port = port(int(value)?)?;
             Ok(())
@@ -128,7 +128,7 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
         keys: &["tls"],
         about: "TLS for this port, with the keys of the `tls` block. `timeout` and `handshake_first` have no effect here.",
         change: Change::NewConnections,
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
+        needs_value: true,
         effect: Effect::Read(|websocket, entry, findings| {
             websocket.tls = tls::read_block(entry, tls::Port::Clients, findings);
         }),
@@ -159,6 +159,7 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
         about: "Whether a web page must come from the scheme, host and port that it connects to.",
         default: "false",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|websocket, value| {
             websocket.upgrade.same_origin = bool(value)?;
             Ok(())
@@ -182,6 +183,7 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
         about: "Origins of the web pages that may connect. Without it, all may.",
         example: "[\"https://app.example.com\"]",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(read_origins),
         #[cfg(test)]
         tests: &[
@@ -260,7 +262,7 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
         about: "Login on this port, also for `/mqtt`, instead of the server's single user or token. It has the keys `user`, `password`, `token` and `timeout`.",
         example: "{timeout: 5}",
         change: Change::Live,
-        inside: Some(|key| block::option_name(&[logins::BLOCK], key)),
+        needs_value: true,
         effect: Effect::Read(read_login),
         #[cfg(test)]
         tests: &[
@@ -355,7 +357,6 @@ pub(crate) const BLOCK: &[Opt<WebSocketOptions>] = &[
         keys: &["jwt_cookie"],
         about: "Name of a cookie with a bearer JWT.",
         change: Change::NewConnections,
-        is_unset: values::is_zero_value,
         effect: Effect::Set(|websocket, value| {
             websocket.upgrade.jwt_cookie = text(value)?.to_owned();
             Ok(())

@@ -8,7 +8,7 @@ use crate::settings::Options;
 /// Returns an error for each port that admits everybody, although clients need a certificate.
 pub(super) fn open_ports(options: &Options) -> Vec<String> {
     let Some(tls) = (options.tls.as_ref())
-        .filter(|it| it.verify && !is_tls_optional(PortKind::Client, it, options))
+        .filter(|it| it.verify && !is_tls_optional(PortKind::Client, it, options.allow_non_tls))
     else {
         return Vec::new();
     };
@@ -48,7 +48,7 @@ fn admits_everybody(kind: PortKind, options: &Options) -> bool {
     };
     let rules = authenticator.rules();
     (!rules.is_required || rules.anonymous.is_some())
-        && tls.is_none_or(|it| !it.verify || is_tls_optional(kind, &it, options))
+        && tls.is_none_or(|it| !it.verify || is_tls_optional(kind, &it, options.allow_non_tls))
 }
 
 /// Returns an error for each list of URLs that demands TLS, but has no `tls` block. Both ends of a

@@ -1,10 +1,9 @@
-//! Test of all keys with the empty values that templates write.
+//! Test of all keys with the empty strings that templates write.
 
 use gnatsd_access::auth::fuzzing::chain::{key, signed};
 
 use super::tables;
-use crate::entries::empty::needs_value;
-use crate::test_support::{errors, read_options};
+use crate::test_support::errors;
 
 /// Returns a valid file in which `@` marks the inside of the block at `path`.
 pub(super) fn file_around(path: &str) -> String {
@@ -59,35 +58,19 @@ pub(super) fn file_around(path: &str) -> String {
 }
 
 #[test]
-fn every_key_without_an_exemption_accepts_empty_values() {
-    let mut refused = Vec::new();
+fn empty_string_is_valid_for_each_key_that_needs_no_value() {
     for table in tables() {
-        let rows = table.rows.iter();
-        let rows = rows.filter(|row| row.keys.first().is_some_and(|key| !needs_value(key)));
+        let rows = table.rows.iter().filter(|row| !row.needs_value);
         for key in rows.flat_map(|row| row.keys) {
-            for value in ["''", "false", "0"] {
-                let text = file_around(table.path).replace('@', &format!("{key}: {value}"));
-                refused.extend(
-                    errors(&text)
-                        .iter()
-                        .map(|error| format!("{text} => {error}")),
-                );
-            }
+            // An unset key replaces the same key before it, which the block may need.
+            let around = file_around(table.path)
+                .replace(&format!(" {key}:"), &format!(" {}:", key.to_uppercase()));
+            let with = |entry: &str| errors(&around.replace('@', entry));
+            assert!(
+                with(&format!("{key}: ''")).len() <= with("").len(),
+                "{}.{key}",
+                table.path
+            );
         }
     }
-    assert!(refused.is_empty(), "{}", refused.join("\n"));
-}
-
-#[test]
-fn empty_string_keeps_the_default_and_zero_switches_off() {
-    for (value, expected) in [("''", true), ("0", false)] {
-        let options = read_options(&format!("jetstream {{ strict: {value} }}"));
-        assert_eq!(options.jetstream.unwrap().is_strict, expected);
-    }
-    assert!(
-        read_options("jetstream { limits: '', strict: '' }")
-            .jetstream
-            .is_some()
-    );
-    assert!(read_options("jetstream { enabled: 0 }").jetstream.is_none());
 }

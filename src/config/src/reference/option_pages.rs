@@ -70,7 +70,6 @@ The server does not start with these options. Without them, it would admit other
 
 /// Rows of the options that warn only for some values. They count as supported in their tables.
 const PARTLY_MISSING: &str = "\
-| `jetstream` with `cluster`, but without `server_name` or `cluster.name` | streams, key-value stores and object stores work only through nats-server members of the cluster |
 | `write_timeout: retry` | a client is disconnected after the write deadline |
 ";
 

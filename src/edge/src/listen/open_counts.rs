@@ -33,9 +33,8 @@ impl OpenCounts {
         }
     }
 
-    /// Sets the maximum number of open connections. A negative number means no limit.
-    pub fn set_max(&self, max: i64) {
-        let max = usize::try_from(max).unwrap_or(usize::MAX);
+    /// Sets the maximum number of open connections.
+    pub fn set_max(&self, max: usize) {
         self.max.store(max, Ordering::Relaxed);
     }
 

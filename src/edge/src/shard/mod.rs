@@ -189,8 +189,7 @@ impl ShardService {
         let connection = NewConnection {
             kind,
             is_refused,
-            // Clients only need a nonce if a user logs in with a signature.
-            nonce: (kind == PortKind::Leaf || port.authenticator.wants_nonce()).then(new_nonce),
+            nonce: port.sends_nonce.then(new_nonce),
             dial: dial.as_ref().map(|dial| dial.id),
             ..NewConnection::new(cid, peer.ip(), peer.port())
         };

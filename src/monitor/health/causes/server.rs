@@ -75,9 +75,8 @@ pub(super) const CONNECTION_LIMIT: Kind = Kind {
     log_after: A_WHILE,
     alert: Some(("GnatsdConnectionLimit", "5m")),
     find: |facts, found| {
-        if let Ok(max) = u64::try_from(facts.config.options.max_connections)
-            && is_near(facts.shards.connections, max)
-        {
+        let max = facts.config.options.max_connections as u64;
+        if is_near(facts.shards.connections, max) {
             let text = format!("At least {LIMIT_PERCENT} % of the {max} allowed connections");
             found.add("", format!("{text} are in use."));
         }

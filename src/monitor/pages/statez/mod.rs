@@ -251,7 +251,7 @@ fn server(varz: &Varz<'_>) -> Value {
         "auth_required": info.auth_required,
         "cores": varz.request.pages.cores,
         "tags": varz.options.monitoring.tags,
-        "max_connections": varz.options.max_connections.max(-1),
+        "max_connections": varz.options.max_connections,
         "max_pending": limits.pending_bytes_max,
         "max_client_memory": Some(limits.client_memory_max).filter(|max| *max != usize::MAX),
     })

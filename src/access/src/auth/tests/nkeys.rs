@@ -8,7 +8,7 @@ fn nkey_users_sign_the_nonce() {
     let ((keys, text), (strangers_keys, stranger)) = (pair(1), pair(2));
     let users = list(&[nkey_entry(&text), entry("plain", "1")]);
     let authenticator = authenticator(&users);
-    assert!(authenticator.wants_nonce());
+    assert!(users.wants_nonce());
     let (nonce, anothers) = (new_nonce(), new_nonce());
     let check = |shown: &Credentials| outcome(authenticator.check(shown, Some(&nonce), None));
     let good = sign(&keys, &nonce);
@@ -92,7 +92,7 @@ fn nkeys_and_signatures_of_all_lengths_are_refused() {
 fn nkeys_are_ignored_if_no_user_has_one() {
     let (_, text) = pair(1);
     let users = list(&[entry("plain", "1")]);
-    assert!(!authenticator(&users).wants_nonce());
+    assert!(!users.wants_nonce());
     let shown = Credentials {
         nkey: Some(text.into()),
         ..login("plain", "1")

@@ -1,11 +1,9 @@
 //! Tests for the empty values that templates write.
 
-use gnatsd_access::tls::TlsVersion;
-
 use crate::Options;
 use crate::test_support::{errors, read_options, resolve_line};
 
-/// Blocks, each with its keys for which `""`, `false` and 0 mean "not set". `@` marks their place.
+/// Blocks, each with its keys for which `""` means "not set". `@` marks their place.
 const BLOCKS: [(&str, &str); 4] = [
     (
         "@",
@@ -36,7 +34,7 @@ fn empty_values_mean_not_set() {
     for (block, keys) in BLOCKS {
         let expected = read_options(&block.replace('@', ""));
         for key in keys.split(' ') {
-            for value in ["''", "$EMPTY", "false", "0"] {
+            for value in ["''", "$EMPTY"] {
                 let text = block.replace('@', &format!("{key}: {value}"));
                 let text = format!("EMPTY: ''\n{text}");
                 assert_eq!(read_options(&text), expected, "{text}");
@@ -64,15 +62,22 @@ fn empty_strings_select_the_default() {
 }
 
 #[test]
+fn false_and_zero_are_no_empty_values() {
+    for key in [
+        "gateway",
+        "websocket",
+        "operator",
+        "system_account",
+        "store_dir",
+    ] {
+        for value in ["false", "0"] {
+            assert_eq!(errors(&format!("{key}: {value}")).len(), 1, "{key}");
+        }
+    }
+}
+
+#[test]
 fn empty_values_remove_no_restriction() {
-    let tls = read_options("tls { min_version: '1.3', min_version: '' }").tls;
-    assert_eq!(tls.unwrap().min_version, TlsVersion::V1_3);
-    let text =
-        "authorization { users: [{user: a, password: b, clients: IN_PROCESS, clients: ''}] }";
-    assert_eq!(read_options(text).authorization.users, Some(Vec::new()));
-    let text =
-        "cluster { authorization { user: a, password: b } }, cluster: '', cluster { port: 1 }";
-    assert_eq!(read_options(text).cluster.unwrap().user, "a");
     for text in [
         "authorization: ''",
         "tls: ''",

@@ -34,6 +34,7 @@ pub(crate) const EXPORT: &[Opt<ExportDraft>] = &[
         keys: &["stream"],
         about: "Subjects whose messages the importers receive.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|export, value| export.set_subject(Kind::Stream, value)),
         #[cfg(test)]
         tests: &[fails(
@@ -46,6 +47,7 @@ pub(crate) const EXPORT: &[Opt<ExportDraft>] = &[
         keys: &["service"],
         about: "Subjects to which the importers send requests.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|export, value| export.set_subject(Kind::Service, value)),
         #[cfg(test)]
         tests: &[fails(
@@ -58,6 +60,7 @@ pub(crate) const EXPORT: &[Opt<ExportDraft>] = &[
         keys: &["accounts"],
         about: "Names of the accounts that may import the subjects. Without a name, all accounts may.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(read_importers),
         #[cfg(test)]
         tests: &[
@@ -77,6 +80,7 @@ pub(crate) const EXPORT: &[Opt<ExportDraft>] = &[
         about: "Position of a `*` in the subject, from 1, at which an import must have the name of its own \
                 account.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|export, value| {
             let position = values::positive_or(values::int(value)?, 0)?;
             export.spec.account_token_position = (position > 0).then_some(position);
@@ -166,7 +170,6 @@ pub(crate) const EXPORT: &[Opt<ExportDraft>] = &[
         keys: &["allow_trace"],
         about: "Whether the trace of a request to this service shows the importer its way in this account.",
         default: "false",
-        ignores_invalid: true,
         change: Change::Live,
         effect: Effect::Set(|export, value| {
             export.spec.allows_trace = values::bool(value)?;
@@ -187,6 +190,7 @@ pub(crate) const LATENCY: &[Opt<Latency>] = &[
         keys: &["subject"],
         about: "Subject of the reports in the exporting account.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|latency, value| {
             latency.subject = text(value)?.into();
             Ok(())

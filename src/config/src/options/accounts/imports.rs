@@ -40,6 +40,7 @@ pub(crate) const IMPORT: &[Opt<ImportDraft>] = &[
         keys: &["stream"],
         about: "Block with the `account` and the `subject` of the messages to receive.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|import, entry, findings| {
             import.read_source(Kind::Stream, &entry.value, findings);
         }),
@@ -54,6 +55,7 @@ pub(crate) const IMPORT: &[Opt<ImportDraft>] = &[
         keys: &["service"],
         about: "Block with the `account` and the `subject` to which requests go.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|import, entry, findings| {
             import.read_source(Kind::Service, &entry.value, findings);
         }),
@@ -117,7 +119,6 @@ pub(crate) const IMPORT: &[Opt<ImportDraft>] = &[
         keys: &["allow_trace"],
         about: "Whether the trace of a message in this stream shows the exporter its way in this account.",
         default: "false",
-        ignores_invalid: true,
         change: Change::Live,
         effect: Effect::Set(|import, value| {
             import.spec.allows_trace = values::bool(value)?;
@@ -139,6 +140,7 @@ pub(crate) const SOURCE: &[Opt<ImportSpec>] = &[
         keys: &["account"],
         about: "Name of the exporting account.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|import, value| {
             import.account = text(value)?.into();
             Ok(())
@@ -154,6 +156,7 @@ pub(crate) const SOURCE: &[Opt<ImportSpec>] = &[
         keys: &["subject"],
         about: "Subjects in the exporting account. One export must include all of them.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|import, value| {
             import.subject = text(value)?.to_owned();
             Ok(())

@@ -26,6 +26,7 @@ pub(crate) const DESTINATION: &[Opt<DestinationDraft>] = &[
         keys: &["destination", "dest"],
         about: "New subject, which may contain `$1` and functions.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|destination, value| {
             destination.subject = Some(text(value)?.to_owned());
             Ok(())
@@ -41,6 +42,7 @@ pub(crate) const DESTINATION: &[Opt<DestinationDraft>] = &[
         keys: &["weight"],
         about: "Share of the messages that get this subject, in percent.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|destination, value| {
             let wanted = "a number from 0 to 100, or a string such as \"50%\"";
             destination.weight = Some(percent(value, wanted)?);

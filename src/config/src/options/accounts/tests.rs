@@ -54,25 +54,25 @@ fn only_in_an_account_a_missing_list_allows_everything() {
 
 #[test]
 fn a_user_has_one_account_and_a_password() {
-    let a = "accounts { A { users: [{user: a, pass: p}] } }\n";
+    let a = "accounts { A { users: [{user: a, pass: p}] }\n";
     for (more, error) in [
         (
-            "accounts { B { users: [{user: a, pass: q}] } }",
-            "t.conf:2:24: Duplicate user \"a\" detected",
+            "B { users: [{user: a, pass: q}] } }",
+            "t.conf:2:13: Duplicate user \"a\" detected",
         ),
         (
-            "authorization { users: [{user: a, pass: q, clients: MQTT}] }",
+            "}, authorization { users: [{user: a, pass: q, clients: MQTT}] }",
             "t.conf:1:24: Duplicate user \"a\" detected",
         ),
         (
-            "authorization { token: t }",
+            "}, authorization { token: t }",
             "t.conf:1:24: Can not have a token and a users array",
         ),
         (
-            "authorization { user: u, pass: p }",
+            "}, authorization { user: u, pass: p }",
             "t.conf:1:24: Can not have a single user/pass and a users array",
         ),
-        ("accounts { B { users: [{user: b}] } }", "t.conf:2:24: "),
+        ("B { users: [{user: b}] } }", "t.conf:2:13: "),
     ] {
         let errors = errors(&[a, more].concat());
         assert!(
@@ -80,18 +80,13 @@ fn a_user_has_one_account_and_a_password() {
             "{errors:?}"
         );
     }
-    let guest = "accounts { B { users: [{user: b}] } }\nno_auth_user: b";
+    let guest = "B { users: [{user: b}] } }\nno_auth_user: b";
     assert_eq!(users(&[a, guest].concat()), ["a@A", "b@B"]);
 }
 
 #[test]
 fn users_who_cannot_log_in_leave_the_server_closed() {
-    for list in ["[]", "[{user: a, pass: p, clients: IN_PROCESS}]"] {
-        assert_eq!(
-            users(&format!("accounts {{ A {{ users: {list} }} }}")),
-            [""; 0]
-        );
-    }
+    assert_eq!(users("accounts { A { users: [] } }"), [""; 0]);
     let options = read_options("accounts { A { users: [] } }\nauthorization { token: t }");
     assert_eq!(options.authorization.users, None);
 }
@@ -110,7 +105,7 @@ fn only_a_lone_system_account_admits_anonymous_clients() {
     );
     assert!(!admits("accounts { S { users: [{user: s, pass: p}] } }"));
     for more in [
-        "accounts { A {} }",
+        "accounts { A {}, S { users: [{user: s, pass: p}] } }",
         "authorization { timeout: 3 }",
         "authorization { users: [] }",
         "no_auth_user: s",

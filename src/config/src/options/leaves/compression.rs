@@ -4,22 +4,18 @@ use std::time::Duration;
 
 use gnatsd_core::leaf::{Compression, ROUND_TRIP_DEFAULT};
 
-use crate::conf::{Entry, Value};
-use crate::findings::Findings;
+use crate::conf::Value;
+use crate::error::Reason;
 use crate::values;
 
 /// Mode without the option. Source: nats-server 2.15.
 pub(super) const DEFAULT: Compression = Compression::Auto(ROUND_TRIP_DEFAULT);
 
-/// Reads the option. Earlier releases have ignored it, so a mistake only causes a warning.
-pub(super) fn read(entry: &Entry, findings: &mut Findings) -> Compression {
-    let value = &entry.value.value;
-    parse(value).unwrap_or_else(|| {
-        let wanted = "off, accept, s2_auto or s2_fast, true or false, or a block with mode and rtt_thresholds";
-        let reason = values::wrong_value(value, wanted).of_key(&entry.key);
-        findings.ignore(&entry.value.position, &reason.to_string());
-        DEFAULT
-    })
+/// Reads the option.
+pub(super) fn read(value: &Value) -> Result<Compression, Reason> {
+    let wanted =
+        "off, accept, s2_auto or s2_fast, true or false, or a block with mode and rtt_thresholds";
+    parse(value).ok_or_else(|| values::wrong_value(value, wanted))
 }
 
 /// Reads a mode, or a block with `mode` and `rtt_thresholds`. Only the first threshold counts,
@@ -56,7 +52,7 @@ fn mode(value: &Value) -> Option<Compression> {
     match name.strip_prefix("s2_").unwrap_or(&name) {
         "disabled" | "not supported" | "not_supported" => Some(Compression::Off),
         "accept" => Some(Compression::Accept),
-        "auto" | "enabled" => Some(DEFAULT),
+        "" | "auto" | "enabled" => Some(DEFAULT),
         "fast" | "better" | "best" => Some(Compression::Always),
         _ => None,
     }

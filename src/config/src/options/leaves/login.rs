@@ -40,6 +40,7 @@ pub(super) const TABLES: &[&[Opt<Login>]] = &[USER, BLOCK];
 const USER: &[Opt<Login>] = &[
     Opt {
         keys: &["user", "username"],
+        needs_value: true,
         effect: Effect::Set(|login, value| {
             login.user = text(value)?.to_owned();
             Ok(())
@@ -49,6 +50,7 @@ const USER: &[Opt<Login>] = &[
     Opt {
         keys: &["password", "pass"],
         is_secret: true,
+        needs_value: true,
         effect: Effect::Set(|login, value| {
             login.password = Secret::new(text(value)?);
             Ok(())
@@ -57,6 +59,7 @@ const USER: &[Opt<Login>] = &[
     },
     Opt {
         keys: &["nkey"],
+        needs_value: true,
         effect: Effect::Set(|login, value| {
             let name = text(value)?;
             let key = nkey::decode_public(name).map_err(|_| Reason::Login(LoginError::Nkey))?;
@@ -67,6 +70,7 @@ const USER: &[Opt<Login>] = &[
     },
     Opt {
         keys: &["account"],
+        needs_value: true,
         effect: Effect::Set(|login, value| {
             let name = text(value)?;
             login.account = (!["", DEFAULT_ACCOUNT].contains(&name)).then(|| name.into());
@@ -93,6 +97,7 @@ const BLOCK: &[Opt<Login>] = &[
     },
     Opt {
         keys: &["users"],
+        needs_value: true,
         effect: Effect::Read(|login, entry, findings| {
             let items = values::array(&entry.value.value, USERS);
             login.users = findings.take(&entry.value.position, items).map(Vec::from);

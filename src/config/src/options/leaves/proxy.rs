@@ -24,6 +24,7 @@ pub(crate) const PROXY: &[Opt<ProxyOptions>] = &[
         keys: &["url"],
         about: "Address of the HTTP proxy, such as `http://proxy:3128`.",
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|proxy, value| set_url(proxy, text(value)?)),
         #[cfg(test)]
         tests: &[fails(
@@ -52,6 +53,7 @@ pub(crate) const PROXY: &[Opt<ProxyOptions>] = &[
         about: "Password for the basic authentication at the proxy. It is sent without encryption.",
         is_secret: true,
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Set(|proxy, value| {
             proxy.password = text(value)?.into();
             Ok(())

@@ -10,7 +10,7 @@ use gnatsd_core::leaf::{Remote, RemoteLogin};
 use gnatsd_core::subject::is_valid_subscription;
 
 use super::{compression, proxy};
-use crate::block::{self, Change, Effect, Opt};
+use crate::block::{Change, Effect, Opt};
 use crate::conf::{Entry, Located, Value};
 use crate::draft::leaves::{LeafDraft, NO_TIMEOUTS};
 use crate::entries::{self, STRICT};
@@ -54,6 +54,7 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
                 at a time. The scheme is `nats`, `tls`, `ws` or `wss`. A login stands in front \
                 of the host, as in `tls://edge:s3cret@hub.example.com:7422`.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.remote.urls = list(entry, url, findings);
         }),
@@ -107,6 +108,7 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
                 about the account at the hub.",
         default: "\"$G\"",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|draft, value| {
             draft.remote.account = text(value)?.into();
             Ok(())
@@ -142,6 +144,7 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
                 public nkey.",
         is_secret: true,
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Set(|draft, value| {
             let seed = text(value)?;
             Signer::from_seed(seed).map_err(|why| Reason::Leaf(why.into()))?;
@@ -160,8 +163,8 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
         about: "Block that makes this remote demand TLS. `ca_file` names the authority of the \
                 hub, in place of those of the system. `cert_file` and `key_file` are for a hub \
                 that verifies its leaves.",
-        inside: Some(|key| block::option_name(&[tls::BLOCK], key)),
         change: Change::NewConnections,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.tls = tls::read_block(entry, tls::Port::Remote, findings);
         }),
@@ -177,6 +180,7 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
         about: "Subjects that this server never takes from the hub, such as `[\"internal.>\"]`. \
                 Local clients can still publish them, and they still reach the hub.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.remote.deny_imports = list(entry, subject, findings);
         }),
@@ -192,6 +196,7 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
         about: "Subjects that this server never sends to the hub, such as `[\"private.>\"]`. \
                 Local subscribers still get them, and the hub can still send them.",
         change: Change::Live,
+        needs_value: true,
         effect: Effect::Read(|draft, entry, findings| {
             draft.remote.deny_exports = list(entry, subject, findings);
         }),
@@ -271,8 +276,9 @@ pub(crate) const REMOTE: &[Opt<RemoteDraft>] = &[
                 `leafnodes.compression`. With `off` at one end, neither direction is compressed.",
         default: "\"s2_auto\"",
         change: Change::Live,
-        effect: Effect::Read(|draft, entry, findings| {
-            draft.remote.compression = compression::read(entry, findings);
+        effect: Effect::Set(|draft, value| {
+            draft.remote.compression = compression::read(value)?;
+            Ok(())
         }),
         #[cfg(test)]
         tests: &[reads(

@@ -67,6 +67,7 @@ pub(crate) fn warnings(draft: &Draft, flags: &[&str]) -> Vec<String> {
             "user {user:?} has no password, the name is enough to log in"
         )),
         None if !user.is_empty() => hash_warning(&format!("user {user:?}"), password),
+        None if draft.logins.authorization.callout.is_some() => None,
         None if !password.is_empty() => {
             Some("a password without a user name is none: nobody has to log in".to_owned())
         }

@@ -24,21 +24,8 @@ impl Draft {
             cookie,
         } = std::mem::take(&mut self.operator);
         let Some(position) = self.positions.get("operator").cloned() else {
-            let keys = [
-                "resolver",
-                "resolver_tls",
-                "resolver_preload",
-                "default_sentinel",
-            ]
-            .map(|key| (key, self.positions.get(key)));
-            for (key, position) in keys.into_iter().chain([("jwt_cookie", cookie.as_ref())]) {
-                if let Some(position) = position.filter(|_| findings.errors.is_empty()) {
-                    findings.refuse(
-                        position,
-                        Reason::Account(format!("{key} needs an operator")),
-                    );
-                }
-            }
+            let has_accounts = !preload.is_empty() || resolver.is_some_and(|it| !it.is_memory());
+            self.report_keys_without_operator(has_accounts, cookie.as_ref(), findings);
             return;
         };
         let has_https = resolver
@@ -72,6 +59,36 @@ impl Draft {
         self.accounts.has_resolver = true;
         self.options.resolver = resolver;
         self.logins.authorization.trust = Some(Arc::new(trust));
+    }
+
+    /// Reports the options of operator mode in a file without an operator. `has_accounts` tells
+    /// whether its resolver has a source of JWTs.
+    fn report_keys_without_operator(
+        &self,
+        has_accounts: bool,
+        cookie: Option<&Position>,
+        findings: &mut Findings,
+    ) {
+        let keys = [
+            "resolver",
+            "resolver_tls",
+            "resolver_preload",
+            "default_sentinel",
+        ];
+        let found = keys.map(|key| (key, self.positions.get(key)));
+        for (key, position) in found.into_iter().chain([("jwt_cookie", cookie)]) {
+            let Some(position) = position.filter(|_| findings.errors.is_empty()) else {
+                continue;
+            };
+            let reason = Reason::Account(format!("{key} needs an operator"));
+            let text = format!("{key} has no effect without an operator");
+            match key {
+                "default_sentinel" | "jwt_cookie" => findings.refuse(position, reason),
+                // nats-server ignores these, but a forgotten operator must not open the server.
+                _ if has_accounts => findings.refuse_if_open(position, reason, &text),
+                _ => findings.ignore(position, &text),
+            }
+        }
     }
 
     /// Reports the preloaded JWTs that cannot be used. One tenant must not keep the others from

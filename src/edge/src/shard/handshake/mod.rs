@@ -491,8 +491,7 @@ impl Handshake {
                 self.config = Arc::clone(current);
                 self.connection.is_websocket_leaf = upgrade.is_leaf;
                 self.connection.is_websocket_device = upgrade.is_device;
-                self.connection.nonce =
-                    (upgrade.is_leaf || port.authenticator.wants_nonce()).then(new_nonce);
+                self.connection.nonce = (upgrade.is_leaf || port.sends_nonce).then(new_nonce);
                 Progress::Ended(Ending::Open(self.upgrade(exchange, upgrade)))
             }
         }
