@@ -23,8 +23,6 @@ static RUN_ID: LazyLock<String> = LazyLock::new(|| RandomState::new().hash_one((
 
 /// Memory in bytes that is assumed if the system does not tell its size.
 const UNKNOWN_MEMORY_BYTES: usize = 256 * 1024 * 1024;
-/// Most servers that run at the same time without a store directory.
-const TEMPORARY_STORES_MAX: usize = 1000;
 
 /// Store directory that no other server uses.
 #[derive(Debug)]
@@ -53,9 +51,6 @@ impl Store {
                  not include it",
                 place.shared()
             );
-        }
-        if options.lasting_directory().is_none() {
-            warn!("JetStream uses a temporary directory, which a reboot may empty. Set store_dir");
         }
         Ok(Store {
             disk: Arc::new(disk),
@@ -136,54 +131,33 @@ pub(super) fn default_max_storage(place: &Place, free_bytes: u64) -> u64 {
     used.fold(free_bytes, u64::saturating_add) / 4 * 3
 }
 
-/// Creates and locks our directory. Only the temporary default of a single server gives way if it
-/// is in use.
+/// Creates and locks our directory.
 fn take_place(options: &JetStreamOptions) -> Result<(Place, RealDisk), String> {
-    let first = options.directory();
-    let mut root = first.clone();
-    let mut number = 1;
-    loop {
-        let taken = Place::find(&root).and_then(|place| {
-            place.create()?;
-            Ok((place.lock()?, place))
-        });
-        match taken {
-            Ok((disk, place)) => {
-                if root != first {
-                    warn!("Another server uses {first:?}, so JetStream takes {root:?}");
-                }
-                return Ok((place, disk));
-            }
-            Err(error)
-                if error.kind() == ErrorKind::ResourceBusy
-                    && options.lasting_directory().is_none()
-                    && options.member.is_none()
-                    && number < TEMPORARY_STORES_MAX =>
-            {
-                number += 1
-            }
-            Err(error) => {
-                let remedy = match error.kind() {
-                    ErrorKind::PermissionDenied => access_remedy(&root),
-                    _ => String::new(),
-                };
-                let error = error_text(&error);
-                return Err(format!(
-                    "Can't start JetStream in {root:?}: {error}{remedy}"
-                ));
-            }
+    let root = options.directory();
+    let failure = |reason| format!("Can't start JetStream in {root:?}: {reason}");
+    if let Some(chosen) = options.default_store() {
+        if let Some(reason) = chosen.refusal {
+            return Err(failure(reason));
         }
-        root = first.join(format!("server-{number}"));
+        chosen.warnings.iter().for_each(|it| warn!("{it}"));
     }
-}
-
-/// Returns the advice for a store directory that belongs to another user.
-fn access_remedy(root: &Path) -> String {
-    let user = rustix::process::geteuid().as_raw();
-    format!(
-        ". User {user} must be able to read and write there, also in the files of nats-server. Run \
-         the server as their owner, or run: chown -R {user} {root:?}"
-    )
+    let taken = Place::find(&root).and_then(|place| {
+        place.create()?;
+        let disk = place.lock()?;
+        Ok((place, disk))
+    });
+    taken.map_err(|error| {
+        let user = rustix::process::geteuid().as_raw();
+        let remedy = match error.kind() {
+            ErrorKind::ResourceBusy => ". Give each server its own store_dir".to_owned(),
+            ErrorKind::PermissionDenied => format!(
+                ". User {user} must be able to read and write there, also in the files of \
+                 nats-server. Run the server as their owner, or run: chown -R {user} {root:?}"
+            ),
+            _ => String::new(),
+        };
+        failure(error_text(&error) + &remedy)
+    })
 }
 
 /// Calls `work` with the files of a store whose server does not run. Its keys stay as they are.

@@ -64,8 +64,8 @@ pub use load::{ConfigSource, Outcome, load, program_name};
 pub use ports::{PortSettings, PortTls};
 pub use prepare::Prepared;
 pub use settings::{
-    Advertise, Authorization, ClusterEntry, ClusterOptions, GatewayOptions, HOST_DEFAULT,
-    HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, JwtSource, LeafOptions,
+    Advertise, Authorization, ClusterEntry, ClusterOptions, DefaultStore, GatewayOptions,
+    HOST_DEFAULT, HandshakeFirst, JETSTREAM_API_LEVEL, JetStreamOptions, JwtSource, LeafOptions,
     MonitoringOptions, Options, PORT_DEFAULT, PORT_RANDOM, Pin, PortAddress, ProxyOptions,
     RemoteOptions, ResolverOptions, TlsOptions, UnservedStreams, UserEntry, VERSION,
     WebSocketOptions,

@@ -5,6 +5,7 @@
 mod address;
 mod advertise;
 mod cluster;
+mod default_store;
 mod gateway;
 mod jetstream;
 mod leaves;
@@ -29,6 +30,7 @@ use gnatsd_shards::DriverChoice;
 pub use address::PortAddress;
 pub use advertise::Advertise;
 pub use cluster::ClusterOptions;
+pub use default_store::DefaultStore;
 pub use gateway::{ClusterEntry, GatewayOptions};
 pub use jetstream::{JETSTREAM_API_LEVEL, JetStreamOptions, UnservedStreams};
 pub use leaves::{LeafOptions, ProxyOptions, RemoteOptions};

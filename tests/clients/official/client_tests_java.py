@@ -88,12 +88,17 @@ ping_max: 1000
 
 # Program that the tests start as nats-server.
 # No test uses the user `serviceuonly`, whom gnatsd refuses for having no password.
+# Servers without store_dir run at the same time, so each takes the first state directory that is free.
 PROGRAM = """#!/bin/sh
 case "$1" in
     --config) sed -i /serviceuonly/d "$2"; cat {defaults} >>"$2" ;;
     *) set -- --config {defaults} "$@" ;;
 esac
-exec {server} "$@"
+for n in $(seq 100); do
+    export XDG_STATE_HOME="$TMPDIR/state-$n"
+    exec 9>"$XDG_STATE_HOME.lock"
+    flock --nonblock 9 && exec {server} "$@"
+done
 """
 
 

@@ -48,29 +48,55 @@ fn messages_and_acknowledgements_survive_a_kill_and_a_stop() {
     });
 }
 
-#[test]
-fn second_server_on_a_directory_is_refused() {
-    let store = Store::new();
-    let _first = store.server(Driver::Epoll).start();
-    let mut second = store.server(Driver::Epoll).start_without_waiting();
-    second.wait_log("another server uses this directory", TIMEOUT);
-    assert_eq!(second.wait_exit(TIMEOUT), Some(1));
+/// Returns a server without `store_dir`, whose home and temporary folder are in `machine`.
+fn with_default_store(machine: &TempDir) -> Builder {
+    let builder = Server::with(Driver::Epoll).args(&["-js"]);
+    builder
+        .env("XDG_STATE_HOME", "")
+        .env("HOME", machine.path().join("home"))
+        .env("TMPDIR", machine.path().join("tmp"))
 }
 
 #[test]
-fn servers_without_a_directory_each_get_a_temporary_one() {
-    let temporary = TempDir::new().unwrap();
-    let start = || {
-        let builder = Server::with(Driver::Epoll).args(&["-js"]);
-        builder.env("TMPDIR", temporary.path()).start()
+fn default_store_is_not_temporary_and_refuses_a_second_server() {
+    let machine = TempDir::new().unwrap();
+    let first = with_default_store(&machine).start();
+    fill(&mut login(&first, ""), &["one"]);
+    let second = with_default_store(&machine).run_to_exit(TIMEOUT);
+    assert!(second.log.contains("another server uses this directory"));
+    assert_eq!(second.code, Some(1));
+    drop(first);
+    assert!(!machine.path().join("tmp").exists());
+    let next = with_default_store(&machine).start();
+    assert_eq!(stored(&mut login(&next, "")), 1);
+}
+
+#[test]
+fn store_in_the_temporary_folder_is_served_with_a_warning_and_never_hidden() {
+    let machine = TempDir::new().unwrap();
+    let old = machine.path().join("tmp/nats");
+    let state = machine.path().join("home/.local/state/gnatsd");
+    let homeless = with_default_store(&machine)
+        .env("HOME", "/dev/null")
+        .start();
+    homeless.wait_log("no writable home", TIMEOUT);
+    fill(&mut login(&homeless, ""), &["one"]);
+    drop(homeless);
+    let expect_message_and_log = |text: &str| {
+        let server = with_default_store(&machine).start();
+        server.wait_log(text, TIMEOUT);
+        assert_eq!(stored(&mut login(&server, "")), 1);
     };
-    let mut servers = [start(), start(), start()];
-    for (count, server) in servers.iter().enumerate() {
-        fill(&mut login(server, ""), &["x"; 3][..=count]);
-    }
-    servers[2].wait_log("so JetStream takes", TIMEOUT);
-    servers[1].kill();
-    assert_eq!(stored(&mut login(&start(), "")), 2);
+    expect_message_and_log(&format!("move what is in {old:?} to {state:?}"));
+
+    fs::create_dir_all(&state).unwrap();
+    fs::rename(old.join("jetstream"), state.join("jetstream")).unwrap();
+    fs::create_dir_all(old.join("server-2/streams-gnatsd")).unwrap();
+    expect_message_and_log("server-2\" is not served");
+
+    fs::create_dir_all(old.join("jetstream/$G/streams/OF_GO")).unwrap();
+    let refused = with_default_store(&machine).run_to_exit(TIMEOUT);
+    assert!(refused.log.contains("there is another store"));
 }
 
 #[test]

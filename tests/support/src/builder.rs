@@ -343,6 +343,10 @@ impl Builder {
         if has_forced_moves() {
             command.env("GNATSD_FORCED_MOVES", "1");
         }
+        // A server without `store_dir` must not use the stores of the user who runs the tests.
+        command
+            .env_remove("STATE_DIRECTORY")
+            .envs(["XDG_STATE_HOME", "TMPDIR"].map(|name| (name, self.directory.path())));
         command.args(&self.args).envs(self.env.iter().cloned());
         command
             .stdin(Stdio::null())

@@ -182,9 +182,9 @@ mod tests {
     }
 
     #[test]
-    fn temporary_folder_has_the_name_of_its_member() {
+    fn default_store_has_the_name_of_its_member() {
         let options = read_options(&member("", "")).jetstream.unwrap();
-        assert!(options.directory().ends_with("nats/member-a%2Fb"));
+        assert!(options.directory().ends_with("member-a%2Fb"));
     }
 
     #[test]

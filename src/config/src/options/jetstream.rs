@@ -119,8 +119,8 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
     },
     Opt {
         keys: &["store_dir", "storedir", "store"],
-        about: "Directory for the files. The default is `$STATE_DIRECTORY`, or else `$TMPDIR/nats`, in a \
-                cluster with `/member-NAME`.",
+        about: "Directory for the files. The default is `$STATE_DIRECTORY`, or else `gnatsd` in \
+                `$XDG_STATE_HOME` or `~/.local/state`, in a cluster with `/member-NAME`.",
         example: "\"/var/lib/gnatsd\"",
         effect: Effect::Set(set_directory),
         #[cfg(test)]

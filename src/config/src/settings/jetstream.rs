@@ -1,13 +1,13 @@
 //! Options of the streams that this server stores.
 
 use std::collections::BTreeMap;
-use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use gnatsd_core::auth::StoreKeys;
 use gnatsd_core::stream_limits::{AccountLimits, Durability, ServerLimits};
-use rustix::fs::Access;
+
+use super::default_store::{DefaultStore, is_writable};
 
 /// Level of the JetStream API that the server announces.
 pub const JETSTREAM_API_LEVEL: u8 = 4;
@@ -74,28 +74,18 @@ impl Default for JetStreamOptions {
 }
 
 impl JetStreamOptions {
-    /// Returns the configured store directory, or else the one that a service manager provides.
-    pub fn lasting_directory(&self) -> Option<PathBuf> {
-        let of_service = || env::split_paths(&env::var_os("STATE_DIRECTORY")?).next();
-        self.store_dir
-            .clone()
-            .or_else(of_service)
-            .filter(|it| !it.as_os_str().is_empty())
+    /// Returns the choice of the store directory, or `None` if one is configured.
+    pub fn default_store(&self) -> Option<DefaultStore> {
+        let is_unset = (self.store_dir.as_ref()).is_none_or(|it| it.as_os_str().is_empty());
+        is_unset.then(|| DefaultStore::of(self.member.as_deref()))
     }
 
-    /// Returns the store directory. The last resort is the default of nats-server, in which
-    /// each member has a folder of its own.
+    /// Returns the store directory.
     pub fn directory(&self) -> PathBuf {
-        self.lasting_directory().unwrap_or_else(|| {
-            let mut path = env::temp_dir().join("nats");
-            let escape = |name: &String| name.replace('%', "%25").replace('/', "%2F");
-            path.extend(
-                self.member
-                    .iter()
-                    .map(|it| format!("member-{}", escape(it))),
-            );
-            path
-        })
+        match self.default_store() {
+            Some(chosen) => chosen.directory,
+            None => self.store_dir.clone().unwrap_or_default(),
+        }
     }
 
     /// Returns a warning if this user cannot create the store directory. It changes no file.
@@ -103,9 +93,6 @@ impl JetStreamOptions {
         let directory = std::path::absolute(self.directory()).ok()?;
         let inner = directory.join("jetstream");
         let existing = inner.ancestors().find(|it| it.symlink_metadata().is_ok())?;
-        let is_writable = |path: &Path| {
-            path.is_dir() && rustix::fs::access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok()
-        };
         // An existing store is in a directory below these, and needs no rights for them.
         let lists = [&directory, &inner].map(|it| it.read_dir().into_iter().flatten());
         let mut below = lists.into_iter().flatten().flatten();
