@@ -250,7 +250,10 @@ impl Imports {
         out: &mut Vec<u8>,
     ) {
         let (id, dropped) = self.replies.add(account, request, parts.cx.now);
-        parts.cx.stats.dropped_requests += dropped;
+        if dropped > 0 {
+            parts.cx.stats.dropped_requests += dropped;
+            parts.cx.quota.charge(dropped as usize * IMPORT_WORK);
+        }
         out.extend_from_slice(parts.cx.config.accounts.reply_prefix());
         id.write(parts.cx.shard, out);
         self.update_deadline();

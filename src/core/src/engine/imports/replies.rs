@@ -7,11 +7,11 @@
 //! A reply that has a reply subject counts as a request in the other direction. A request of
 //! either direction gets no reply while its import does not exist.
 //!
-//! The memory is limited for each importing account, and for the shard. A new request beyond a
-//! limit replaces those of its own account that would expire first.
+//! The memory is limited for each importing account, and for the shard. An account beyond a limit
+//! loses the oldest requests of those connections that hold the most memory.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,7 +175,7 @@ impl Replies {
     /// Adds a request of `importer`. Also returns the number of older ones that have made room.
     ///
     /// # Cost
-    /// Logarithmic. Each request is removed once, and moved at most once for each reply.
+    /// Logarithmic, apart from a [`shrink`](Self::shrink) of an account that is full.
     pub(super) fn add(
         &mut self,
         importer: AccountId,
@@ -186,19 +186,14 @@ impl Replies {
             true => (SHARD_BYTES_MAX / self.account_bytes.len()).min(ACCOUNT_BYTES_MAX),
             false => ACCOUNT_BYTES_MAX,
         };
-        let (bytes, mut dropped) = (request.bytes(), 0);
+        let bytes = request.bytes();
         let used = self.account_bytes.entry(importer).or_default();
         *used += bytes;
         self.bytes += bytes;
-        // An account far above its share shrinks in small steps.
-        let mut surplus = used.saturating_sub(bytes_max).min(2 * bytes);
-        while surplus > 0
-            && let Some(key) = self.first(importer)
-        {
-            if let Some(oldest) = self.remove_unless_postponed(key) {
-                (surplus, dropped) = (surplus.saturating_sub(oldest.bytes()), dropped + 1);
-            }
-        }
+        let dropped = match *used {
+            used if used > bytes_max => self.shrink(importer, (used / 16).max(bytes)),
+            _ => 0,
+        };
         self.count += 1;
         let id = ReplyId {
             importer,
@@ -208,6 +203,35 @@ impl Replies {
         self.requests.insert(id, request);
         self.next_sweep = self.next_sweep.min(now + SWEEP_INTERVAL);
         (id, dropped)
+    }
+
+    /// Frees `surplus` bytes of an account, and returns the number of removed requests. Only the
+    /// connections that hold the most memory lose requests, and these expire first.
+    ///
+    /// # Cost
+    /// Visits all requests of the account twice. This saves a count for each connection, which each
+    /// request and reply would have to update.
+    #[cold]
+    fn shrink(&mut self, importer: AccountId, mut surplus: usize) -> u64 {
+        let all = ReplyId::first_of(importer)..ReplyId::first_of(AccountId(importer.0 + 1));
+        let mut held = HashMap::<_, usize, _>::with_hasher(self.secrets.clone());
+        for (_, request) in self.requests.range(all.clone()) {
+            *held.entry(request.requester).or_default() += request.bytes();
+        }
+        let kept = bytes_kept(held.values().copied().collect(), surplus);
+        let (mut from, mut dropped) = (all.start, 0);
+        while surplus > 0
+            && let mut rest = self.requests.range(from..all.end)
+            && let Some((&key, _)) = rest.find(|(_, it)| held[&it.requester] > kept)
+        {
+            from = key;
+            if let Some(request) = self.remove_unless_postponed(key) {
+                *held.entry(request.requester).or_default() -= request.bytes();
+                surplus = surplus.saturating_sub(request.bytes());
+                dropped += 1;
+            }
+        }
+        dropped
     }
 
     /// Returns the request that a message in the account `responder` answers.
@@ -335,6 +359,17 @@ impl Replies {
             *used -= bytes;
         }
     }
+}
+
+/// Returns the highest limit for each connection, in bytes, that frees `surplus` of what is `held`.
+fn bytes_kept(mut held: Vec<usize>, surplus: usize) -> usize {
+    held.sort_unstable_by(|a, b| b.cmp(a));
+    let mut sum = 0;
+    let limits = held.iter().zip(1..).map(|(bytes, count)| {
+        sum += bytes;
+        sum.saturating_sub(surplus) / count
+    });
+    limits.max().unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -218,23 +218,24 @@ fn loop_through_a_mapping_ends() {
 }
 
 #[test]
-fn open_requests_are_limited_in_memory_and_time() {
+fn open_requests_are_limited_in_memory_and_time_at_the_cost_of_the_clients_with_the_most() {
     let mut s = Server::new(1, &accounts(service()), Limits::default());
     let responder = s.connect("P", "SUB svc 1\r\n");
-    let other = s.connect("B", "SUB inbox 1\r\nPUB ask inbox 0\r\n\r\n");
-    let reply = reply_subjects(&s.received(responder)).remove(0);
-    s.connect(
-        "A",
-        &format!("PUB ask {} 0\r\n\r\n", "r".repeat(3000)).repeat(3000),
-    );
-    assert!(
-        (8_000_000..8_400_000).contains(&reply_bytes(&s)),
-        "{}",
-        reply_bytes(&s)
-    );
-    assert!(s.shards.test_shard(0).engine.stats().dropped_requests > 200);
-    s.send(responder, &format!("PUB {reply} 0\r\n\r\n"));
-    assert_eq!(s.received(other), "MSG inbox 1 0\r\n\r\n");
+    let asks = "SUB inbox 1\r\n".to_owned() + &"PUB ask inbox 0\r\n\r\n".repeat(100);
+    let others = ["A", "B"].map(|account| s.connect(account, &asks));
+    let requests = s.received(responder);
+    let flood = format!("PUB ask {} 0\r\n\r\n", "r".repeat(3000));
+    for count in [2000, 3000] {
+        s.connect("A", &flood.repeat(count));
+    }
+    assert!((7_800_000..8_400_000).contains(&reply_bytes(&s)));
+    assert!(s.shards.test_shard(0).engine.stats().dropped_requests > 2000);
+    for reply in reply_subjects(&requests) {
+        s.send(responder, &format!("PUB {reply} 0\r\n\r\n"));
+    }
+    for other in others {
+        assert_eq!(s.received(other), "MSG inbox 1 0\r\n\r\n".repeat(100));
+    }
     s.advance(121_000);
     assert_eq!(reply_bytes(&s), 0);
 }
