@@ -9,7 +9,13 @@ use crate::jetstream::request;
 #[test]
 fn requests_reach_the_hub_with_or_without_a_domain() {
     let default = |domain| format!("default_js_domain {{ '$G': '{domain}' }}\n");
-    for (domain, of_hub) in [("hub", String::new()), ("", default(""))] {
+    for (domain, of_hub) in [
+        ("hub", String::new()),
+        ("", default("")),
+        ("", String::new()),
+    ] {
+        // As in nats-server, the subjects of a bucket cross only if both servers agree.
+        let takes_puts = !(domain.is_empty() && of_hub.is_empty());
         let store = TempDir::new().unwrap();
         let streams = format!(
             "jetstream {{ store_dir: {:?}, domain: '{domain}' }}",
@@ -33,6 +39,8 @@ fn requests_reach_the_hub_with_or_without_a_domain() {
         );
         assert_eq!(created["config"]["name"], "KV_B", "{created}");
         expect_path(&mut client, &mut hub.raw_client());
-        assert_eq!(request(&mut client, "$KV.B.key", "v")["seq"], 1, "{domain}");
+        if takes_puts {
+            assert_eq!(request(&mut client, "$KV.B.key", "v")["seq"], 1, "{domain}");
+        }
     }
 }

@@ -11,9 +11,11 @@ use crate::proto::leaf::HubInfo;
 use crate::proto::route::SubjectLists;
 use crate::subject::{covers, is_valid_subscription, overlaps};
 
-/// Subjects that cross no ordinary border. Each server has its own JetStream, and other domains are
-/// reached through their names.
-const OF_JETSTREAM: [&str; 3] = ["$JS.API.>", "$KV.>", "$OBJ.>"];
+/// Subjects of all requests to the JetStream API that name no domain.
+pub(crate) const ALL_OF_API: &str = "$JS.API.>";
+/// Subjects that no server sends across an ordinary border. Each server has its own JetStream, and
+/// other domains are reached through their names.
+const OF_JETSTREAM: [&str; 3] = [ALL_OF_API, "$KV.>", "$OBJ.>"];
 /// Subjects that never cross, because they belong to the servers themselves.
 const OF_SERVERS: [&str; 4] = ["$NRG.>", "$LDS.>", "_SYS.>", "_GR_.>"];
 /// Further subjects that never cross in the system account.
@@ -38,6 +40,12 @@ impl Border {
             true => Border::Open,
             false => Border::Ordinary,
         }
+    }
+
+    /// Returns whether the other server may send requests to [`ALL_OF_API`] although they stay local
+    /// here. As in nats-server, a leaf may, so that only the leaf needs `default_js_domain`.
+    pub(crate) fn takes_requests(self, is_from_hub: bool) -> bool {
+        self == Border::Ordinary && !is_from_hub
     }
 
     fn local_patterns(self) -> impl Iterator<Item = &'static str> {

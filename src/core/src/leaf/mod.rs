@@ -10,7 +10,7 @@ mod remote;
 
 pub use compression::{Compression, Packing, ROUND_TRIP_DEFAULT};
 pub(crate) use lists::{
-    Border, entry, is_exempt_in_go, may_be_reply, outbound, rules_of_hub, stays_local, told_lists,
-    told_publish_lists,
+    ALL_OF_API, Border, entry, is_exempt_in_go, may_be_reply, outbound, rules_of_hub, stays_local,
+    told_lists, told_publish_lists,
 };
 pub use remote::{HubDial, HubGreeting, LeafConfig, Remote, RemoteLogin, Version};

@@ -21,7 +21,7 @@ use crate::engine::schedule::prices::OPERATION_BYTE_WORK;
 use crate::engine::servers::{remember_wrapping, takes_wrapping};
 use crate::engine::snapshot::DropReason;
 use crate::interest::ConnKey;
-use crate::leaf::{Border, is_exempt_in_go, may_be_reply, stays_local};
+use crate::leaf::{ALL_OF_API, Border, is_exempt_in_go, may_be_reply, stays_local};
 use crate::link::denials::Power;
 use crate::permissions::Permissions;
 use crate::permissions::copies::{RESERVED_PREFIX, is_copy};
@@ -32,7 +32,7 @@ use crate::proto::route::{Recipients, RouteLimits, RoutedMessage, split_stream_r
 use crate::proto::server_headers::{bind_to_account, with_trace, without_trace};
 use crate::proto::trace::{self, Trace};
 use crate::subject::{
-    is_jetstream_api, is_reserved_subject, is_service_reply, unwrap_gateway_reply,
+    covers, is_jetstream_api, is_reserved_subject, is_service_reply, unwrap_gateway_reply,
 };
 
 /// Parser limits for a leaf that has not logged in. Its CONNECT can have a JWT and a deny list.
@@ -254,10 +254,11 @@ impl<'a> Arrival<'a> {
             cx, connections, ..
         } = parts;
         let subject = routed.subject;
-        if stays_local(
-            subject,
-            Border::of(&cx.config.accounts, connections[self.key].account()),
-        ) {
+        let border = Border::of(&cx.config.accounts, connections[self.key].account());
+        if stays_local(subject, border)
+            && !(covers(ALL_OF_API, subject)
+                && border.takes_requests(connections[self.key].peer.is_dialled()))
+        {
             return false;
         }
         if !self.fits(routed, len) {

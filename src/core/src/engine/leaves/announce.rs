@@ -13,7 +13,7 @@ use crate::engine::parts::Parts;
 use crate::engine::schedule::Share;
 use crate::engine::servers::{ANNOUNCED_AHEAD_BYTES, has_little_pending, has_room_for_interest};
 use crate::interest::{ConnKey, Holder, Offer, OfferKey};
-use crate::leaf::{Border, may_be_reply, stays_local};
+use crate::leaf::{ALL_OF_API, Border, may_be_reply, stays_local};
 use crate::meter::RECEIVER_WORK;
 use crate::proto::encode;
 use crate::proto::leaf::write_interest;
@@ -187,11 +187,15 @@ impl Announcer {
                 continue;
             };
             let changed = offers.changed(id, &changes);
-            let changed: Vec<_> = changed.filter(|it| may_cross(it, border)).collect();
+            let changed: Vec<_> = changed.filter(|it| may_cross(it, border, false)).collect();
             let [mut lines, mut ends] = [Vec::new(), Vec::new()];
             for (&key, &holder) in &joined.connections {
                 lines.clear();
-                for offer in &changed {
+                let is_hub = parts.connections[key].peer.is_dialled();
+                for offer in changed
+                    .iter()
+                    .filter(|it| !is_hub || may_cross(it, border, true))
+                {
                     match new_weight(offer, &parts.connections, key, holder) {
                         Some(0) => write_interest(&mut ends, offer.subject, offer.queue, 0),
                         Some(weight) => {
@@ -216,6 +220,7 @@ impl Announcer {
         let id = parts.connections[key].account();
         let border = Border::of(&parts.cx.config.accounts, id);
         let holder = self.accounts[&id].connections[&key];
+        let is_hub = parts.connections[key].peer.is_dialled();
         let Some(offers) = parts.interest.offers() else {
             return;
         };
@@ -224,7 +229,7 @@ impl Announcer {
         let mut work = 0;
         let stop = offers.after(id, last).find(|offer| {
             if let Some(weight) = new_weight(offer, &parts.connections, key, holder)
-                .filter(|_| may_cross(offer, border))
+                .filter(|_| may_cross(offer, border, is_hub))
             {
                 write_interest(&mut lines, offer.subject, offer.queue, weight);
             }
@@ -263,8 +268,11 @@ impl Joined {
     }
 }
 
-fn may_cross(offer: &Offer<'_>, border: Border) -> bool {
-    !stays_local(offer.subject, border) || is_loop_subject(offer.subject)
+/// Returns whether interest is announced to a hub, or else to a leaf.
+fn may_cross(offer: &Offer<'_>, border: Border, is_hub: bool) -> bool {
+    !stays_local(offer.subject, border)
+        || is_loop_subject(offer.subject)
+        || offer.subject == ALL_OF_API.as_bytes() && border.takes_requests(is_hub)
 }
 
 /// Returns the weight that a connection must learn, if it may send anything for that subject.

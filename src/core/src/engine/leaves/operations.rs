@@ -13,7 +13,7 @@ use crate::engine::peers::FullLane;
 use crate::engine::servers::{Wanted, end, log, set_weight, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, server_sid};
-use crate::leaf::{Border, is_exempt_in_go, stays_local};
+use crate::leaf::{ALL_OF_API, Border, is_exempt_in_go, stays_local};
 use crate::proto::leaf::HubInfo;
 use crate::proto::route::RouteOp;
 use crate::proto::{ProtocolError, encode};
@@ -114,6 +114,11 @@ impl Leaves {
     /// whether the interest may be stored.
     fn admit_interest(&mut self, parts: &mut Parts, key: ConnKey, subject: &[u8]) -> bool {
         let connection = &parts.connections[key];
+        // Each hub announces this. Other servers would send their requests here in vain.
+        if subject == ALL_OF_API.as_bytes() {
+            let border = Border::of(&parts.cx.config.accounts, connection.account());
+            return !stays_local(subject, border);
+        }
         let text = if is_loop_subject(subject)
             && self.announcer.loop_subject(connection.account()) == subject
         {
