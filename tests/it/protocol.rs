@@ -1,23 +1,10 @@
-//! Tests of the client protocol. They send literal protocol text and check the exact reply.
-//!
-//! The expected behaviour is that of gnatsd 1.2.0, with the headers and no-responders messages of
-//! nats-server 2.x. `lines` tests the general syntax. The other modules each test one operation or
-//! feature.
+//! Tests of the client protocol that need a socket or an option. They send literal protocol text and
+//! check the exact reply. The tests of the engine cover the operations themselves.
 
-mod connect;
 mod connz;
-mod headers;
 mod info;
 mod limits;
-mod lines;
-mod matching;
-mod no_responders;
 mod order;
-mod pings;
-mod publish;
-mod queues;
-mod subscribe;
-mod unsubscribe;
 
 use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers};
 

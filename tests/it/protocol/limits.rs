@@ -1,10 +1,11 @@
 //! Limits of connections and of the server, and the delivery of the last error message.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use gnatsd_support::{RawClient, Server, TIMEOUT, both_drivers, repeat_if_delayed, wait_until};
+use serde_json::Value;
 
 use super::wait_error_line;
 
@@ -244,5 +245,121 @@ fn closed_connections_are_freed_if_clients_do_not_close() {
             server.fd_count() <= before
         });
         drop((clients, idle));
+    });
+}
+
+#[test]
+fn no_header_support_disables_headers() {
+    both_drivers(|driver| {
+        let server = Server::with(driver)
+            .conf("no_header_support: true\n")
+            .start();
+        let mut client = client_with_headers(&server);
+        assert_eq!(client.info()["headers"], false);
+        client.send("SUB a 1\r\nPUB a 2\r\nhi\r\n");
+        client.expect("MSG a 1 2\r\nhi\r\n");
+        client.send("HPUB a 12 14\r\nNATS/1.0\r\n\r\nhi\r\nPING\r\n");
+        client.expect_closed();
+        wait_error_line(&server, &client, "message headers not supported");
+
+        let mut client = server.bare_client();
+        client.send("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true}\r\n");
+        client.expect_last("-ERR 'no responders requires headers support'\r\n");
+    });
+}
+
+#[test]
+fn no_header_support_is_told_to_other_servers() {
+    both_drivers(|driver| {
+        let conf = "no_header_support: true\ncluster { listen: \"127.0.0.1:-1\" }\n";
+        let server = Server::with(driver).conf(conf).start();
+        let port = server.wait_address("Listening for route connections on ", TIMEOUT);
+        let route = TcpStream::connect(("127.0.0.1", port.expect("a port for routes"))).unwrap();
+        route.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut line = String::new();
+        BufReader::new(route).read_line(&mut line).unwrap();
+        let info: Value = serde_json::from_str(line.strip_prefix("INFO ").expect(&line)).unwrap();
+        assert_ne!(info["headers"], true, "{line}");
+    });
+}
+
+#[test]
+fn payload_of_maximum_size_arrives_intact() {
+    both_drivers(|driver| {
+        let server = Server::start(driver);
+        let (mut publisher, mut subscriber) = (server.raw_client(), server.raw_client());
+        subscriber.send("SUB a 1\r\n");
+        subscriber.ping();
+        let payload: Vec<u8> = (0..1_048_576_u32).map(|n| (n % 251) as u8).collect();
+        publisher.send([b"PUB a r 1048576\r\n", payload.as_slice(), b"\r\n"].concat());
+        publisher.ping();
+        let message = subscriber.message();
+        assert!(message.payload == payload && message.reply.as_deref() == Some("r"));
+        subscriber.ping();
+    });
+}
+
+#[test]
+fn oversized_message_is_refused_before_its_payload() {
+    both_drivers(|driver| {
+        let server = Server::with(driver).conf("max_payload: 100\n").start();
+        let mut client = server.raw_client();
+        client.send("SUB a 1\r\n");
+        client.send(format!("PUB a 100\r\n{:100}\r\n", "x"));
+        client.expect(format!("MSG a 1 100\r\n{:100}\r\n", "x"));
+        client.send("PUB a 101\r\n");
+        client.expect_last("-ERR 'Maximum Payload Violation'\r\n");
+        wait_error_line(&server, &client, "Maximum Payload Exceeded: 101 vs 100");
+        let mut next = server.bare_client();
+        next.send("PUB a..b 99999999999999999999999\r\n");
+        next.expect_last("-ERR 'Maximum Payload Violation'\r\n");
+    });
+}
+
+#[test]
+fn negative_max_payload_means_no_limit() {
+    both_drivers(|driver| {
+        let server = Server::with(driver).conf("max_payload: -1\n").start();
+        let mut client = server.raw_client();
+        client.send("SUB a 1\r\n");
+        let payload = "x".repeat(3 << 20);
+        client.send(format!("PUB a {}\r\n{payload}\r\n", payload.len()));
+        assert_eq!(client.message().payload, payload.as_bytes());
+        client.ping();
+    });
+}
+
+#[test]
+fn max_subscriptions_per_connection() {
+    both_drivers(|driver| {
+        let server = Server::with(driver).conf("max_subscriptions: 2\n").start();
+        let mut client = server.bare_client();
+        client.send("SUB a 1\r\nSUB b 2\r\nSUB c 3\r\n");
+        client.expect("+OK\r\n+OK\r\n-ERR 'Maximum Subscriptions Exceeded'\r\n");
+        wait_error_line(&server, &client, "Maximum Subscriptions Exceeded");
+        // The server checks the limit before the sid and the subject.
+        client.send("SUB a 1\r\nSUB a..b 4\r\n");
+        client.expect("-ERR 'Maximum Subscriptions Exceeded'\r\n".repeat(2));
+        client.send("PUB c 0\r\n\r\n");
+        client.expect("+OK\r\n");
+        let mut other = server.bare_client();
+        other.send("SUB c 3\r\nPUB a 0\r\n\r\n");
+        other.expect("+OK\r\n+OK\r\n");
+        client.expect("MSG a 1 0\r\n\r\n");
+        client.send("UNSUB 1\r\nSUB c 3\r\nPUB c 0\r\n\r\n");
+        client.expect("+OK\r\n+OK\r\n+OK\r\nMSG c 3 0\r\n\r\n");
+        client.ping();
+    });
+}
+
+#[test]
+fn ping_max_limits_unanswered_pings() {
+    both_drivers(|driver| {
+        for count in [1, 3] {
+            let conf = format!("ping_interval: \"200ms\"\nping_max: {count}\n");
+            let server = Server::with(driver).conf(&conf).start();
+            let expected = "PING\r\n".repeat(count) + "-ERR 'Stale Connection'\r\n";
+            assert_eq!(server.bare_client().read_to_end(), expected.as_bytes());
+        }
     });
 }

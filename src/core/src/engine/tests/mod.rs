@@ -10,6 +10,7 @@ mod conversations;
 mod delivery;
 mod early_pong;
 mod ends;
+mod exchanges;
 mod flush;
 mod forwarding;
 mod full_lanes;

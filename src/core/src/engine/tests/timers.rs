@@ -57,13 +57,15 @@ fn only_pong_answers_a_ping() {
 #[test]
 fn activity_delays_pings_and_does_not_answer_them() {
     let mut w = test_shard();
-    let (a, b) = (w.connect(), w.connect());
+    let [a, b, c, d] = [(); 4].map(|()| w.connect());
     w.send(b, "SUB foo 1\r\n");
     for _ in 0..10 {
         w.advance(millis(500));
         w.send(a, "PUB foo 0\r\n\r\n");
+        w.send(c, "SUB bar 1\r\nUNSUB 1\r\n");
+        w.send(d, "CONNECT {}\r\n");
     }
-    assert_eq!(w.received(a), "");
+    assert_eq!([a, c, d].map(|it| w.received(it)), ["", "", ""]);
     assert!(!w.received(b).contains("PING"), "a delivery is activity");
     // Two unanswered PINGs close the connection, even if the client sends other operations.
     w.advance(millis(2000));
