@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use jiff::Zoned;
 use jiff::civil::Time;
 use jiff::tz::TimeZone;
@@ -64,31 +65,17 @@ fn check_connection_type(allowed: &[&str], kind: ConnectionType) -> Result<(), D
 fn check_address(networks: &[&str], ip: IpAddr) -> Result<(), Denial> {
     let mut is_allowed = networks.is_empty();
     for network in networks {
-        let invalid = || Denial::fault("src has an invalid network").quoting(network);
-        is_allowed |= is_in_network(ip, network).ok_or_else(invalid)?;
+        let invalid = |_| Denial::fault("src has an invalid network").quoting(network);
+        is_allowed |= match (network.parse().map_err(invalid)?, ip) {
+            (IpNet::V6(network), IpAddr::V4(ip)) if network.prefix_len() >= 96 => {
+                network.contains(&ip.to_ipv6_mapped())
+            }
+            (network, ip) => network.contains(&ip),
+        };
     }
     is_allowed
         .then_some(())
         .ok_or_else(|| Denial::intended(format!("src does not include {ip}")))
-}
-
-/// Returns whether a network such as `10.0.0.0/8` has `ip`, or `None` if it is malformed.
-fn is_in_network(ip: IpAddr, network: &str) -> Option<bool> {
-    let (base, prefix) = network.split_once('/')?;
-    let base: IpAddr = base.parse().ok()?;
-    let prefix: u32 = prefix.parse().ok().filter(|_| !prefix.starts_with('+'))?;
-    if prefix > if base.is_ipv4() { 32 } else { 128 } {
-        return None;
-    }
-    let equal_bits = match (base, ip) {
-        (IpAddr::V4(base), IpAddr::V4(ip)) => (base.to_bits() ^ ip.to_bits()).leading_zeros(),
-        (IpAddr::V6(base), IpAddr::V6(ip)) => (base.to_bits() ^ ip.to_bits()).leading_zeros(),
-        (IpAddr::V6(base), IpAddr::V4(ip)) if prefix >= 96 => {
-            (base.to_bits() ^ ip.to_ipv6_mapped().to_bits()).leading_zeros()
-        }
-        _ => return Some(false),
-    };
-    Some(equal_bits >= prefix)
 }
 
 /// Returns the time until the last end of the ranges that include `now`.
