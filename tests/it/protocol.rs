@@ -1,5 +1,5 @@
-//! Tests of the client protocol that need a socket or an option. They send literal protocol text and
-//! check the exact reply. The tests of the engine cover the operations themselves.
+//! Tests of the client protocol that need a socket or an option. They send literal protocol text
+//! and check the exact reply. The tests of the engine cover the operations themselves.
 
 mod connz;
 mod info;

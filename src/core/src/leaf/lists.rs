@@ -42,8 +42,8 @@ impl Border {
         }
     }
 
-    /// Returns whether the other server may send requests to [`ALL_OF_API`] although they stay local
-    /// here. As in nats-server, a leaf may, so that only the leaf needs `default_js_domain`.
+    /// Returns whether the other server may send requests to [`ALL_OF_API`] although they stay
+    /// local here. As in nats-server, a leaf may, so that only the leaf needs `default_js_domain`.
     pub(crate) fn takes_requests(self, is_from_hub: bool) -> bool {
         self == Border::Ordinary && !is_from_hub
     }

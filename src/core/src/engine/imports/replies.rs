@@ -362,6 +362,9 @@ impl Replies {
 }
 
 /// Returns the highest limit for each connection, in bytes, that frees `surplus` of what is `held`.
+///
+/// # Cost
+/// Sorts one number for each connection that has an open request.
 fn bytes_kept(mut held: Vec<usize>, surplus: usize) -> usize {
     held.sort_unstable_by(|a, b| b.cmp(a));
     let mut sum = 0;

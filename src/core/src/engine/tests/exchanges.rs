@@ -47,7 +47,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("HPUB a b c 12 14|", "", "processHeaderPub Parse Error"),
     ("HPUB a\"\t1 0|", "", r#"larger then TotalSize: "a\"\t1 0""#),
     ("HPUB a 12 21|", "-ERR 'Maximum Payload Violation'|", "Exceeded: 21 vs 20"),
-    ("CONNECT {\"headers\":false}|HPUB a 12 12|", "", "headers not supported"),
+    ("CONNECT {\"headers\":false,\"no_responders\":false}|HPUB a 12 12|", "", "headers not supported"),
     ("CONNECT {\"protocol\":-1}|", "-ERR 'Invalid Client Protocol'|", "Invalid Client Protocol"),
     ("CONNECT {\"verbose\":true,\"tls_required\":\"yes\"}|", "", ""),
     ("CONNECT {\"verbose\":true,}|", "", ""),
