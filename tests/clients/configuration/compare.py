@@ -18,8 +18,8 @@ import tempfile
 from collections.abc import Callable
 from typing import NamedTuple
 
-from files import Block, Generator, Writer
-from peers import RefusedError, observe
+from files import CERTIFIED, Block, Generator, Writer
+from peers import PORTS, RefusedError, observe
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 # Number of files from which on each row must have been needed.
@@ -65,6 +65,30 @@ def add_unknown_users(file: Block) -> bool:
     return bool(empty)
 
 
+def lock_out_single_users(file: Block) -> bool:
+    """Gives an unknown password to each single user that needs a certificate, because none names such a user."""
+    has_changed = False
+    for path in [], ["websocket"], ["mqtt"], ["leafnodes"]:
+        if not file.get(*path, "tls", "verify_and_map") or path and not file.get(*path, "listen"):
+            continue
+        has_own = any(file.get(*path, "authorization", key) for key in ("user", "token", "users"))
+        login = file.get(*path, "authorization") if has_own else file.get("authorization")
+        is_of_leaves = has_own and path == ["leafnodes"]
+        if isinstance(login, Block) and login.get("user") and (is_of_leaves or not login.get("password")):
+            login.entries.append(("password", "secret"))
+            has_changed = True
+    return has_changed
+
+
+def ports_without_password(file: Block) -> set[str]:
+    """Returns the ports on which the certificate alone identifies a user of the server."""
+    if not any(it.get("user") == CERTIFIED and not it.get("password") for _, it in blocks(file, "users")):
+        return set()
+    paths = {kind: [key] * bool(key) for kind, key in PORTS.items() if kind not in ("route", "gateways")}
+    return {kind for kind, path in paths.items() if file.get(*path, "tls", "verify_and_map")
+            and not (kind == "leafnode" and (file.get(*path, "authorization", "users")))}
+
+
 def remove_unset(file: Block) -> None:
     """Removes the keys that an empty string leaves unset, because nats-server would refuse the file."""
     unset = {key for key, value in dict(file.entries).items() if value == "" and key != "no_auth_user"}
@@ -102,6 +126,8 @@ ROWS = {
         for it in ("cluster", "gateway"))),
     "A password needs": Row(error="a password needs a user|would restrict nobody", is_right=has_block(
         "authorization", lambda it: it.get("password") and not it.get("user") or it.get("users") is None)),
+    "`verify_and_map` also": Row(lock_out_single_users),
+    "A certificate that": Row(lambda file: bool(ports_without_password(file))),
     "If clients need a certificate": Row(error="Clients need a certificate", is_right=lambda _, facts, __: any(
         re.match(r"\S+ (plain|tls) stranger logs in", it) for it in facts) or not facts),
     "A `tls` block needs": Row(error="tls needs cert_file", is_right=has_block("tls", lambda it: not it.entries)),
@@ -115,12 +141,13 @@ def row_of(error: str, file: Block, facts: set[str]) -> str:
     return next(rows, "")
 
 
-def run(command: list[str], folder: pathlib.Path, file: Block, seed: int) -> set[str] | str:
+def run(command: list[str], folder: pathlib.Path, file: Block, seed: int,
+        without_password: set[str]) -> set[str] | str:
     """Returns what a server does with a file, or the reason why it refuses that."""
     folder.mkdir()
     Writer(seed, folder).write(file.entries)
     try:
-        return observe(command, folder, file)
+        return observe(command, folder, file, without_password)
     except RefusedError as error:
         return str(error)
 
@@ -131,10 +158,10 @@ def compare(ours: list[str], theirs: list[str], work: pathlib.Path, seed: int) -
     remove_unset(translated)
     rows = [name for name, row in ROWS.items() if row.translate(translated)]
     folders = [work / f"{seed}-{name}" for name in ("gnatsd", "nats-server")]
-    wanted = run(theirs, folders[1], translated, seed)
+    wanted = run(theirs, folders[1], translated, seed, ports_without_password(translated))
     if isinstance(wanted, str):
         result = ["refused by nats-server"]
-    elif (got := run(ours, folders[0], file, seed)) == wanted:
+    elif (got := run(ours, folders[0], file, seed, set())) == wanted:
         result = ["equal", *rows]
     elif isinstance(got, str):
         causes = [row_of(line, file, wanted) for line in got.splitlines()]

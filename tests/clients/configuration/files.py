@@ -108,7 +108,7 @@ class Generator:
         else:
             self.unused = self.unused or list(USERS)
             name = self.unused.pop(self.random.randrange(len(self.unused)))
-            user.entries += Block(user=name, password=None if self.chance(0.02) else "pw").entries
+            user.entries += Block(user=name, password=None if self.chance(0.08 if name == CERTIFIED else 0.005) else "pw").entries
         return user
 
     def permissions(self) -> Block:
@@ -137,7 +137,10 @@ class Generator:
     def tls(self) -> Block:
         if self.chance(0.15):
             return Block()
-        block = self.block(verify=(0.3, self.one_of(True, True, False)), verify_and_map=(0.1, self.one_of(True)))
+        # With both keys, nats-server takes the value of `verify` from one of them at random.
+        block = self.block(verify=(0.3, self.one_of(True, True, False)))
+        if block.get("verify") is not False and self.chance(0.4):
+            block.entries.append(("verify_and_map", True))
         block.entries += Block(
             cert_file="../ecserver-cert.pem", key_file="../ecserver-key.pem", ca_file="../ca.pem").entries
         return block

@@ -160,8 +160,11 @@ def running(command: list[str], folder: pathlib.Path, file: Block) -> Iterator[d
             process.kill()
 
 
-def observe(command: list[str], folder: pathlib.Path, file: Block) -> set[str]:
-    """Returns a sentence for each login that succeeds, and for each message that reaches a peer."""
+def observe(command: list[str], folder: pathlib.Path, file: Block, without_password: set[str]) -> set[str]:
+    """Returns a sentence for each login that succeeds, and for each message that reaches a peer.
+
+    Peers with a certificate send no credentials to the ports in `without_password`.
+    """
     facts, peers = set[str](), dict[str, Peer]()
     with running(command, folder, file) as ports:
         for kind, port in sorted(ports.items()):
@@ -170,7 +173,7 @@ def observe(command: list[str], folder: pathlib.Path, file: Block) -> set[str]:
                     name = f"{kind} {way} {who}"
                     with contextlib.suppress(ConnectionError, ssl.SSLError):
                         peer = (Device if kind == "MQTT" else Peer)(kind, port, tls)
-                        peer.log_in(name, login)
+                        peer.log_in(name, {} if way == "certificate" and kind in without_password else login)
                         facts.add(f"{name} logs in" + " and has a nonce" * ("nonce" in peer.info))
                         if kind not in ("route", "gateways"):
                             peer.subscribe()

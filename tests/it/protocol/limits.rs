@@ -180,13 +180,11 @@ fn refused_clients_receive_the_error_despite_unread_input() {
 }
 
 #[test]
-fn negative_max_connections_means_no_limit() {
+fn zero_max_connections_admits_nobody() {
     both_drivers(|driver| {
-        let server = Server::with(driver).conf("max_connections: -1\n").start();
-        let mut clients: Vec<_> = (0..50).map(|_| server.bare_client()).collect();
-        for client in &mut clients {
-            client.ping();
-        }
+        let server = Server::with(driver).conf("max_connections: 0\n").start();
+        let mut refused = server.bare_client();
+        refused.expect_last("-ERR 'Maximum Connections Exceeded'\r\n");
     });
 }
 
