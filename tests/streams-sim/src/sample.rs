@@ -106,7 +106,7 @@ fn add_keys(server: &mut Server) {
     }
 }
 
-/// Adds a stream of version 2 with packed segments, and with one that would gain nothing.
+/// Adds a stream with packed segments, and with one that would gain nothing.
 fn add_packed(server: &mut Server) {
     server.add_stream("PACKED", json!({"compression": "s2"}));
     for number in 1..=4 {
@@ -119,7 +119,7 @@ fn add_packed(server: &mut Server) {
     server.settle();
 }
 
-/// Adds streams of version 2 with a batch of counters, and with a schedule that has run.
+/// Adds streams with a batch of counters, and with a schedule that has run.
 fn add_level_two(server: &mut Server) {
     server.add_stream(
         "SUMS",
@@ -131,7 +131,7 @@ fn add_level_two(server: &mut Server) {
     server.store(schedule.with("Nats-Schedule-Target", "ticks.run"));
 }
 
-/// Adds a stream of version 2 with dead messages of both kinds, and their full target.
+/// Adds a stream with dead messages of both kinds, and their full target.
 fn add_jobs(server: &mut Server) {
     server.add_stream("DEAD", json!({"discard": "new", "max_msgs": 1}));
     server.add_stream("JOBS", json!({}));
@@ -151,7 +151,7 @@ fn add_jobs(server: &mut Server) {
     server.api("CONSUMER.RESET.JOBS.reset", json!({"seq": 3}));
 }
 
-/// Adds a stream of version 3, whose last batches share their pages.
+/// Adds a stream whose last batches share their pages.
 fn add_busy(server: &mut Server) {
     server.add_stream("BUSY", json!({"retention": "workqueue"}));
     server.add_consumer("BUSY", "worker", json!({"max_deliver": 1}));

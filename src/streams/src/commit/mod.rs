@@ -31,7 +31,7 @@ pub(crate) use self::health::Health;
 pub(crate) use self::tail::Tail;
 use crate::api::{ApiError, MILLISECOND, PersistMode, SECOND, SourceInfo, Storage, StreamState};
 use crate::files::{Commit, CommitError, JournalWrite, Outcome};
-use crate::format::{Batch, Journal, PAGE_BYTES, Version};
+use crate::format::{Batch, Journal, PAGE_BYTES};
 use crate::interface::{Durability, LinkCommand, Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime};
 use crate::services::{Account, StreamName, Summary};
@@ -44,10 +44,6 @@ const MARK_DELAY: Nanos = SECOND;
 
 /// Length below which a journal is never replaced by a snapshot.
 pub(crate) const JOURNAL_BYTES_MIN: usize = 1 << 20;
-
-/// Number of batches after which a journal gets version 3. Older servers can still open a stream
-/// that hardly changes.
-const PADDED_BATCHES_MAX: usize = 16;
 
 /// Most bytes of records and output with which a commit takes a copy of its output along. A larger
 /// one gains little from that, and publishers may be paused until the stream knows of its end.
@@ -96,11 +92,7 @@ pub(crate) struct Plan {
 /// The end of the journal, and what must be added there.
 #[derive(Default)]
 struct JournalEnd {
-    /// Version of the journal after the next commit.
-    version: Version,
     tail: Tail,
-    /// Number of batches since the files were read.
-    batch_count: usize,
     /// Length of the last snapshot, or 0 if there has been none since the files were read.
     snapshot_length: u64,
     /// Most bytes that the state of the stream has had since it last shrank.
@@ -200,7 +192,6 @@ impl Committer {
         // decisions of this recovery.
         let wants_snapshot = journal.has_flaws || journal.notes.lease.is_some();
         self.journal = JournalEnd {
-            version: journal.version,
             tail: Tail::new(journal.number, journal.length),
             wants_snapshot,
             needs_snapshot: journal.is_closed,
@@ -332,16 +323,6 @@ impl Committer {
         self.journal.needs_snapshot = self.is_writing();
     }
 
-    /// Lets the next commit raise the version of the journal, if that is lower than `version`.
-    ///
-    /// The version changes with the rename of a snapshot, so a crash leaves the old or the new one.
-    pub(crate) fn require(&mut self, version: Version) {
-        if self.journal.version < version {
-            self.journal.version = version;
-            self.request_snapshot();
-        }
-    }
-
     /// Returns the lease on the shared log that the journal has after the next commit.
     pub(crate) fn lease(&self) -> Option<u64> {
         self.journal.lease
@@ -356,12 +337,6 @@ impl Committer {
     /// Lets the next commit sync what only the shared log has. Returns `false` without a lease.
     pub(crate) fn demand_release(&mut self) -> bool {
         self.journal.lease.inspect(|_| self.demand_sync()).is_some()
-    }
-
-    /// Returns whether the journal is busy enough for the layout of version 3.
-    pub(crate) fn has_many_batches(&self) -> bool {
-        self.journal.batch_count >= self.runtime.scaled(PADDED_BATCHES_MAX).max(4)
-            && self.has_room_for_work()
     }
 
     /// Lets the next commit record what a recovery has decided.
@@ -594,13 +569,9 @@ impl Committer {
             // that gap from damage.
             batch.follow_unsynced(journal.unsynced_batches);
         }
-        journal.batch_count += 1;
-        let write = journal.tail.append(
-            &batch,
-            journal.version,
-            commit.directory.salt(),
-            &self.runtime,
-        );
+        let write = journal
+            .tail
+            .append(&batch, commit.directory.salt(), &self.runtime);
         if is_snapshot {
             journal.snapshot_length = journal.tail.length();
             journal.wants_snapshot = false;

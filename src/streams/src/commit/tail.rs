@@ -1,12 +1,12 @@
 //! Where the next batch of a journal is written.
 //!
-//! A batch has a page of zeros between its two copies. From version 3 on, the following batches
-//! put their first copies into these zeros, and append only their second ones.
+//! A batch has a page of zeros between its two copies. The following batches put their first
+//! copies into these zeros, and append only their second ones.
 
 use std::ops::Range;
 
 use crate::files::JournalWrite;
-use crate::format::{Batch, PAGE_BYTES, Salt, Version};
+use crate::format::{Batch, PAGE_BYTES, Salt};
 use crate::runtime::Runtime;
 
 /// The end of a journal.
@@ -34,13 +34,7 @@ impl Tail {
     }
 
     /// Returns the write for the next batch, and moves behind it.
-    pub(crate) fn append(
-        &mut self,
-        batch: &Batch,
-        version: Version,
-        salt: Salt,
-        runtime: &Runtime,
-    ) -> JournalWrite {
+    pub(crate) fn append(&mut self, batch: &Batch, salt: Salt, runtime: &Runtime) -> JournalWrite {
         const PAGE: u64 = PAGE_BYTES as u64;
         self.number += 1;
         let mut write = JournalWrite {
@@ -50,7 +44,7 @@ impl Tail {
             first_copy: None,
         };
         // The second copy of a snapshot stays the first record if the start of the file is lost.
-        if version >= Version::Three && self.number > 1 && !batch.is_dense {
+        if self.number > 1 && !batch.is_dense {
             write.data = batch.record(self.number, salt);
             let bytes = write.data.len() as u64;
             let end = self.free.start + bytes;
@@ -82,12 +76,11 @@ mod tests {
         let mut file = Vec::new();
         for number in 0..count {
             let mut batch = Batch::default();
-            batch.require(Version::Three);
             batch.source(
                 &format!("{number}{}", "x".repeat(random.index(key_bytes_max))),
                 1,
             );
-            let write = tail.append(&batch, Version::Three, Salt(7), account.runtime());
+            let write = tail.append(&batch, Salt(7), account.runtime());
             if let Some(offset) = write.first_copy {
                 file[offset as usize..][..write.data.len()].copy_from_slice(&write.data);
             }

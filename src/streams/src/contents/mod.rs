@@ -43,8 +43,8 @@ use crate::api::{
 };
 use crate::commit::Gate;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context};
-use crate::files::{self, ConsumerDefinition, Directory, Rollbacks, StreamDefinition};
-use crate::format::{Entry, Flags, Progress, Record, Version};
+use crate::files::{ConsumerDefinition, Directory, Rollbacks, StreamDefinition};
+use crate::format::{Entry, Flags, Progress, Record};
 use crate::interface::{Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime, Share};
 use crate::services::{Account, Receipts, Services, SharedDeposit, StreamName};
@@ -170,7 +170,6 @@ impl Contents {
         if config.storage == Storage::Memory {
             self.store.count_as_memory();
         }
-        self.store.require(files::stream_version(&config));
         self.positions.configure(&config);
         self.lifetimes.check_ages_again();
         self.config = Rc::new(config);
@@ -178,10 +177,6 @@ impl Contents {
 
     /// Replaces the configuration by one that has passed the checks for an update.
     pub(crate) fn update(&mut self, config: StreamConfig) {
-        if self.config.compression == Compression::None && config.compression != Compression::None {
-            // The client asks for it, so the stored segments need not wait for a further one.
-            self.store.require(Version::Two);
-        }
         self.set_config(config);
         let definition = self.definition().encode();
         self.unjournaled.batch.define_stream(&definition);
@@ -207,8 +202,6 @@ impl Contents {
                 && self.runtime.has_mutant(Mutant::OlderRevisionApplied));
         if is_higher {
             self.revision = Some(revision);
-            // An older server must leave the streams of a cluster alone.
-            self.store.require(Version::Three);
         }
         is_higher
     }
@@ -352,7 +345,6 @@ impl Contents {
         let entry = self.store.append(record);
         self.remember(record);
         if self.lifetimes.schedules.has_repeating() {
-            self.store.require(Version::Two);
             // The messages of a restore include earlier runs.
             self.note_run(record.headers);
         }
@@ -520,8 +512,6 @@ impl Contents {
         let mut consumer = consumer.await?;
         if is_stored {
             consumer.begin_storing(&self.config, self.store.is_replica());
-            self.store
-                .require(files::consumer_version(consumer.config()));
         }
         Ok(self.consumers.insert(consumer))
     }
@@ -567,8 +557,6 @@ impl Contents {
         let consumer = self.consumers.get(id);
         self.deposit_consumer(&consumer.config().name, Some(consumer.definition()));
         if consumer.is_stored() {
-            self.store
-                .require(files::consumer_version(consumer.config()));
             let definition = consumer.definition().encode();
             let batch = &mut self.unjournaled.batch;
             batch.define_consumer(&consumer.config().name, &definition);

@@ -101,7 +101,6 @@ impl Contents {
 
     /// Copies from a journal the state that must be set before its messages are loaded.
     pub(super) fn define(&mut self, definition: StreamDefinition, journal: &Journal) {
-        self.store.require(journal.version);
         self.created = definition.created;
         self.is_restored = definition.is_restored;
         self.rollbacks = definition.rollbacks;

@@ -9,7 +9,7 @@ use super::write::Unjournaled;
 use super::{Cause, Contents, Reading};
 use crate::api::Storage;
 use crate::files::{Directory, Found, StreamDefinition, Trust, covering};
-use crate::format::{Effects, Journal, Ledger, Record, Revision, Runs, Salt, Version};
+use crate::format::{Effects, Journal, Ledger, Record, Revision, Runs, Salt};
 use crate::store::Fault;
 
 /// Number of messages from which a follower removes all of them without visiting each.
@@ -38,8 +38,7 @@ impl Contents {
     }
 
     /// Returns the whole state of a stream that gets a group, which also keeps consumers in memory.
-    pub(crate) fn first_journal(&mut self) -> io::Result<Journal> {
-        self.store.require(Version::Three);
+    pub(crate) fn first_journal(&self) -> io::Result<Journal> {
         let mut batch = self.snapshot();
         self.consumers
             .visible()

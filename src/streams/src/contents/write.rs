@@ -4,7 +4,7 @@ use super::Contents;
 use crate::api::Retention;
 use crate::commit::Unwritten;
 use crate::files::{Commit, CommitError, RESERVE_BYTES, SegmentName, StreamDefinition};
-use crate::format::{Batch, Runs, Version};
+use crate::format::{Batch, Runs};
 use crate::interface::Mutant;
 use crate::services::Account;
 
@@ -137,13 +137,7 @@ impl Contents {
         batch
     }
 
-    /// Raises the version of the format.
-    pub(crate) fn require(&mut self, version: Version) {
-        self.store.require(version);
-    }
-
     fn prepare_batch(&self, batch: &mut Batch) {
-        batch.require(self.store.version());
         batch.set_clock_lead(self.runtime.clock_lead());
         if self.consumers.count() > 0 || self.store.is_replica() {
             batch.written_at(self.runtime.time_of_day());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use super::Rollbacks;
-use super::definition::{ConsumerDefinition, StreamDefinition, consumer_version, stream_version};
+use super::definition::{ConsumerDefinition, StreamDefinition};
 use super::directory::{Directory, ROOT, SegmentName};
 use super::rewrite::save_index;
 use crate::api::Compression;
@@ -78,14 +78,12 @@ impl<'a> Builder<'a> {
     ) -> io::Result<Self> {
         let temporary = directory.temporary();
         disk.create_directory(temporary.path())?;
-        let mut batch = Batch::default();
-        batch.require(stream_version(&definition.config));
         Ok(Self {
             disk,
             directory,
             temporary,
             definition,
-            batch,
+            batch: Batch::default(),
             segment: Vec::new(),
             segment_name: SegmentName {
                 first: 0,
@@ -136,7 +134,6 @@ impl<'a> Builder<'a> {
         unacknowledged: &BTreeMap<u64, Unacknowledged>,
         deaths: &BTreeMap<u64, Death>,
     ) {
-        self.batch.require(consumer_version(&definition.config));
         self.batch.define_consumer(name, &definition.encode());
         self.batch.position(
             name,
@@ -146,11 +143,6 @@ impl<'a> Builder<'a> {
                 .map(|(sequence, open)| (*sequence, Some(*open))),
         );
         self.batch.deaths(name, deaths);
-    }
-
-    /// Raises the version of the format.
-    pub(crate) fn require(&mut self, version: Version) {
-        self.batch.require(version);
     }
 
     /// Notes when the repeating schedule with this sequence runs next.
@@ -192,7 +184,6 @@ impl<'a> Builder<'a> {
             packing = Packing::Useless;
         }
         if packed.is_some() {
-            self.batch.require(Version::Two);
             packing = Packing::Packed;
         }
         let file = packed.as_ref().unwrap_or(&self.segment);

@@ -5,8 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::Rollbacks;
-use crate::api::{ConsumerConfig, PriorityPolicy, StreamConfig};
-use crate::format::Version;
+use crate::api::{ConsumerConfig, StreamConfig};
 use crate::interface::Nanos;
 
 /// The account, creation time and configuration of a stream.
@@ -42,17 +41,6 @@ pub(crate) struct ConsumerDefinition {
     pub(crate) is_renumbered: bool,
 }
 
-/// Returns the version of the format that the settings of a stream need.
-pub(crate) fn stream_version(config: &StreamConfig) -> Version {
-    if config.origins().any(|it| it.named_consumer().is_some()) {
-        Version::Three
-    } else if config.allow_atomic || config.allow_msg_counter {
-        Version::Two
-    } else {
-        Version::One
-    }
-}
-
 impl StreamDefinition {
     /// Notes that the stream may have lost messages after `kept`.
     pub(crate) fn roll_back(&mut self, kept: u64, now: Nanos) {
@@ -63,19 +51,6 @@ impl StreamDefinition {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are strings")
-    }
-}
-
-/// Returns the version of the format that the settings of a consumer need.
-pub(crate) fn consumer_version(config: &ConsumerConfig) -> Version {
-    if config.is_named_feed() {
-        Version::Three
-    } else if config.priority_policy == PriorityPolicy::Prioritized
-        || config.dead_letter_subject().is_some()
-    {
-        Version::Two
-    } else {
-        Version::One
     }
 }
 

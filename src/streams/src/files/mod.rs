@@ -29,9 +29,7 @@ pub(crate) use blocks::read_around;
 pub(crate) use builder::{Builder, SizeEstimate};
 pub use check::{Check, check};
 pub(crate) use commit::{Commit, CommitError, JournalWrite, Outcome, SegmentWrite, erase};
-pub(crate) use definition::{
-    ConsumerDefinition, StreamDefinition, consumer_version, stream_version,
-};
+pub(crate) use definition::{ConsumerDefinition, StreamDefinition};
 pub(crate) use directory::{CATALOGUE_ACCOUNT, Directory, ROOT, SegmentName};
 pub(crate) use probe::Probe;
 pub(crate) use read::{

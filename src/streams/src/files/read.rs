@@ -11,7 +11,7 @@ use super::dictionaries::{has_last_copy, restore_copy};
 use super::directory::{Directory, ROOT, SegmentName, TEMPORARY};
 use crate::format::{
     Dictionary, Ending, FILE_HEAD_BYTES, FileKind, Journal, PAGE_BYTES, Packing, Runs, Salt,
-    SegmentIndex, Version,
+    SegmentIndex,
 };
 use crate::interface::{Disk, KEY_FILES, LACKS_KEY};
 
@@ -107,7 +107,7 @@ pub(crate) fn open_until(
         // Two pages can hide both copies of the last batches, and no later one would tell of them.
         // A snapshot would then destroy them, although the error may pass.
         let pages = pages_behind(&unreadable, journal.end);
-        let may_hide_first_copy = journal.version >= Version::Three && unreadable.len() > pages;
+        let may_hide_first_copy = journal.is_interleaved && unreadable.len() > pages;
         if pages + usize::from(may_hide_first_copy) >= 2 {
             return Err(io::Error::other("its end cannot be read"));
         }

@@ -166,10 +166,7 @@ mod tests {
             disk.put(&directory.segment(name), &[first as u8]);
             disk.put(&directory.index(name), b"index");
         }
-        let mut journal = Journal {
-            version: Version::Three,
-            ..Journal::default()
-        };
+        let mut journal = Journal::default();
         journal.notes.checkpoint.index = 7;
         journal.notes.losses.abandoned = Runs::from(12..20);
         install(&disk, &directory, &journal, false).unwrap();

@@ -27,7 +27,7 @@ mod tag {
     pub(super) const EFFECTS: u64 = 9;
 }
 
-/// Subject of the first batch in version 3. It tells the layout even if the head is damaged.
+/// Subject of the first batch from version 3 on. It tells the layout even if the head is damaged.
 const INTERLEAVED: &[u8] = b"3";
 
 /// Start of the keys of receipts among the sources. No name of a stream has this character.
@@ -114,8 +114,6 @@ pub(crate) struct Batch {
     body: Vec<u8>,
     notes: Vec<u8>,
     has_definition: bool,
-    /// Version of the journal, if the batch starts one.
-    version: Version,
     /// Number of batches directly before this one that are not synced.
     unsynced: u32,
     /// Duration by which the deadlines of deliveries are ahead of the time of day.
@@ -144,14 +142,8 @@ impl Batch {
         self.unsynced = count;
     }
 
-    /// Raises the version of the journal that the batch starts.
-    pub(crate) fn require(&mut self, version: Version) {
-        self.version = self.version.max(version);
-    }
-
     /// Gives the journal that the batch starts a lease on the shared log.
     pub(crate) fn lease(&mut self, lease: u64) {
-        self.require(Version::Four);
         notes::put_lease(&mut self.notes, lease);
     }
 
@@ -239,7 +231,6 @@ impl Batch {
         if deaths.peek().is_none() {
             return;
         }
-        self.require(Version::Two);
         self.start(tag::DEATHS, name.as_bytes());
         for (sequence, death) in deaths {
             let is_terminated = death.termination.is_some();
@@ -295,12 +286,11 @@ impl Batch {
 
     /// Returns one copy of the batch's record.
     pub(crate) fn record(&self, number: u64, salt: Salt) -> Vec<u8> {
-        let is_marked = number == 1 && self.version >= Version::Three;
         let mut out = Vec::new();
         Record {
             sequence: number,
             time: self.unsynced.into(),
-            subject: if is_marked { INTERLEAVED } else { b"" },
+            subject: if number == 1 { INTERLEAVED } else { b"" },
             headers: &self.notes,
             payload: &self.body,
             ..Record::default()
@@ -312,7 +302,7 @@ impl Batch {
     /// Returns two copies of the batch's record. The batch with the number 1 starts a new file.
     pub(crate) fn encode(&self, number: u64, salt: Salt) -> Vec<u8> {
         let mut out = if number == 1 {
-            FileKind::Journal.head(self.version)
+            FileKind::Journal.head(Version::Four)
         } else {
             Vec::new()
         };
@@ -350,8 +340,8 @@ pub(crate) struct StoredConsumer {
 /// The result of all batches of a journal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
-    /// Version of the stream. If the head is damaged, recovery derives it from the features.
-    pub(crate) version: Version,
+    /// Whether batches can lie between the copies of earlier ones, as they do from version 3 on.
+    pub(crate) is_interleaved: bool,
     pub(crate) definition: Vec<u8>,
     /// The *mark*: the last sequence that the journal knows. Segments may have later ones.
     pub(crate) mark: u64,
@@ -373,7 +363,8 @@ pub(crate) struct Journal {
     pub(crate) missing_batches: u64,
     /// Whether the file has damaged or torn parts.
     pub(crate) has_flaws: bool,
-    /// Whether only a snapshot may follow, as when dropped batches have the next numbers.
+    /// Whether only a snapshot may follow, because the file has a version before 3, or dropped
+    /// batches have the next numbers.
     pub(crate) is_closed: bool,
 }
 
@@ -387,7 +378,7 @@ impl Journal {
     pub(crate) fn decode_below(file: &[u8], salt: Salt, number_end: u64) -> io::Result<Self> {
         let version = FileKind::Journal.check(file)?;
         let mut journal = Self {
-            version: version.unwrap_or_default(),
+            is_interleaved: version >= Some(Version::Three),
             ..Self::default()
         };
         let mut removed = Vec::new();
@@ -396,13 +387,10 @@ impl Journal {
             .last()
             .map_or(FILE_HEAD_BYTES, |(place, _)| place.end);
         records.retain(|(_, record)| record.sequence < number_end);
-        if records
+        journal.is_interleaved |= records
             .first()
-            .is_some_and(|it| it.1.subject == INTERLEAVED)
-        {
-            journal.version = Version::Three;
-        }
-        if journal.version >= Version::Three {
+            .is_some_and(|it| it.1.subject == INTERLEAVED);
+        if journal.is_interleaved {
             records.sort_by_key(|(_, record)| record.sequence);
         }
         // Before version 3, the numbers of dropped batches are used again.
@@ -410,8 +398,8 @@ impl Journal {
             journal.apply_batches(rising.iter().map(|(_, record)| record), &mut removed)?;
         }
         let copies = records.len() as u64;
-        journal.is_closed = journal.version >= Version::Three
-            && records
+        journal.is_closed = !journal.is_interleaved
+            || records
                 .last()
                 .is_some_and(|it| it.1.sequence > journal.number);
         journal.expect_all_but(&Runs::from_unordered(removed));
@@ -555,7 +543,6 @@ impl Journal {
             // Replicas must stay equal.
             id_bytes_max = usize::MAX;
         }
-        batch.require(self.version);
         if let Some(lease) = self.notes.lease {
             batch.lease(lease);
         }
@@ -621,7 +608,6 @@ impl Journal {
                     .apply(reader)?;
             }
             tag::DEATHS => {
-                self.version = self.version.max(Version::Two);
                 let mut undefined = StoredConsumer::default();
                 self.consumers
                     .get_mut(reader.text()?)

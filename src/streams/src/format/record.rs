@@ -5,15 +5,12 @@ use std::ops::{BitOr, Range};
 
 use crate::interface::Nanos;
 
-/// Version of the format. A stream keeps the lowest one that has its features, so that older
-/// servers can still open it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// Version in the head of a file. Each kind of file counts its own versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Version {
-    #[default]
     One = 1,
     Two = 2,
     Three = 3,
-    /// Only the head of a journal with a lease. Older servers would overlook the shared log.
     Four = 4,
 }
 
@@ -91,7 +88,7 @@ impl FileKind {
                 Ok(Some(Version::Three))
             }
             Some(head) if matches!(self, Self::Journal) && head == self.head(Version::Four) => {
-                Ok(Some(Version::Three))
+                Ok(Some(Version::Four))
             }
             Some(head) if crc32fast::hash(&head[..12]).to_le_bytes() == head[12..] => {
                 Err(unknown("version"))

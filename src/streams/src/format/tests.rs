@@ -127,15 +127,21 @@ fn changed_byte_costs_the_journal_nothing() {
 fn gap_among_unsynced_batches_ends_the_journal() {
     // Each batch has its number, the count of unsynced ones before it, and its mark.
     let decode = |batches: &[(u64, u32, u64)]| {
-        let encode = |&(number, unsynced, mark)| {
+        // Only the versions before 3 use the number of a dropped batch again.
+        let mut file = FileKind::Journal.head(Version::One);
+        for &(number, unsynced, mark) in batches {
             let mut batch = Batch::default();
             batch.progress(mark, 1, &Runs::default());
-            batch.follow_unsynced(unsynced);
-            batch.encode(number, SALT)
-        };
-        let file = Vec::from_iter(batches.iter().flat_map(encode));
+            let record = Record {
+                sequence: number,
+                time: unsynced.into(),
+                payload: batch.parts()[1],
+                ..Record::default()
+            };
+            (0..2).for_each(|_| record.encode(SALT, &mut file));
+        }
         let journal = Journal::decode(&file, SALT).unwrap();
-        assert!(journal.has_flaws);
+        assert!(journal.has_flaws && journal.is_closed);
         (journal.mark, journal.missing_batches)
     };
     let torn = [(1, 0, 10), (3, 1, 30), (4, 2, 40)];

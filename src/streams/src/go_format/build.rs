@@ -6,7 +6,6 @@ use super::content::{Content, Sink};
 use super::schedules::Schedules;
 use crate::api::source_keys::CutKeys;
 use crate::files::{Builder, Directory, StreamDefinition};
-use crate::format::Version;
 use crate::interface::Disk;
 
 /// Writes a new stream with the messages that `read` produces. In a restore, the consumers that
@@ -25,9 +24,6 @@ pub(super) fn build(
         }
         builder.add_message(record)
     })?;
-    if schedules.has_repeating() {
-        builder.require(Version::Two);
-    }
     let known = std::mem::take(&mut content.next_runs);
     for (sequence, time) in schedules.next_runs(|it| known.get(&it).copied()) {
         builder.add_next_run(sequence, time);

@@ -77,10 +77,6 @@ impl Schedules {
         }
     }
 
-    pub(super) fn has_repeating(&self) -> bool {
-        self.all.values().any(|it| *it)
-    }
-
     /// Returns the number of schedules that this server cannot run.
     pub(super) fn unsupported(&self) -> u64 {
         self.unsupported

@@ -16,7 +16,7 @@ use crate::api::{ApiError, Retention, SECOND, Storage, StreamConfig};
 use crate::catalogue::{Cluster, Depositor, Entry, Holding, LogEnd, Progress, Stage};
 use crate::consensus::{Assignment, Dismissal, Group};
 use crate::files::{Builder, Directory};
-use crate::format::{LogPosition, Version};
+use crate::format::LogPosition;
 use crate::interface::{Disk, Mutant, Nanos};
 use crate::links::Barrier;
 use crate::replica::Conversion;
@@ -394,8 +394,7 @@ impl Held {
             }
             Some(directory) if is_planned && self.files.is_none() => {
                 return self.work(move |disk| {
-                    let mut builder = Builder::new(disk, directory.clone(), definition)?;
-                    builder.require(Version::Three);
+                    let builder = Builder::new(disk, directory.clone(), definition)?;
                     builder.finish(last, 0).map(|()| Some(directory))
                 });
             }

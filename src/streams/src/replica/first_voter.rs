@@ -11,9 +11,7 @@ use crate::consensus::{Dismissal, Log, LogFile};
 use crate::contents::Contents;
 use crate::files::staging::{self, Staged};
 use crate::files::{self, ConsumerDefinition, Directory, StreamDefinition};
-use crate::format::{
-    Checkpoint, Journal, Membership, Runs, SEGMENT_BYTES, Version, decode_messages,
-};
+use crate::format::{Checkpoint, Journal, Membership, Runs, SEGMENT_BYTES, decode_messages};
 use crate::interface::Seat;
 use crate::replicator::{Replicator, Setback};
 use crate::runtime::{Runtime, until};
@@ -54,7 +52,6 @@ fn start_log(
 /// Writes the files of an empty stream, unless there is a journal.
 pub(super) async fn found(contents: &Contents, home: &Home) -> io::Result<()> {
     let mut journal = Journal {
-        version: Version::Three,
         definition: contents.definition().encode(),
         mark: contents.config().first_seq.saturating_sub(1),
         ..Journal::default()

@@ -158,7 +158,7 @@ pub(super) async fn answer(
 
 /// Returns the file of a journal with the committed state.
 fn settled_journal(replicator: &mut Replicator, salt: Salt) -> Vec<u8> {
-    let mut file = FileKind::Journal.head(Version::Three);
+    let mut file = FileKind::Journal.head(Version::Four);
     file.extend(replicator.settled().snapshot(usize::MAX).record(1, salt));
     file
 }

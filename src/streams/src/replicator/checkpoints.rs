@@ -10,7 +10,7 @@ use crate::commit::{JOURNAL_BYTES_MIN, Tail};
 use crate::consensus::SharedGroup;
 use crate::contents::Contents;
 use crate::files::{Commit, Outcome};
-use crate::format::{Checkpoint, Ledger, PAGE_BYTES, Version};
+use crate::format::{Checkpoint, Ledger, PAGE_BYTES};
 use crate::interface::{Mutant, Nanos, Rule};
 use crate::runtime::{Job, NEVER};
 use crate::services::Services;
@@ -100,7 +100,6 @@ impl Checkpoints {
         }
         commit.journal = Some(self.tail.append(
             &ledger.take_batch(is_snapshot),
-            Version::Three,
             commit.directory.salt(),
             runtime,
         ));

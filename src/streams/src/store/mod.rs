@@ -102,8 +102,6 @@ pub(crate) struct Store {
     directory: Option<Directory>,
     /// Whether sizes are those of a stream in memory. The replica of such a stream has files.
     counts_as_memory: bool,
-    /// Lowest version of the format that has all features that the stream has used.
-    version: Version,
     segments: VecDeque<Segment>,
     segment_bytes: usize,
     last_segment_number: u64,
@@ -157,7 +155,6 @@ impl Store {
             runtime,
             counts_as_memory: directory.is_none(),
             directory,
-            version: Version::One,
             segments: VecDeque::new(),
             last_segment_number: 0,
             subjects: Subjects::default(),
@@ -217,15 +214,6 @@ impl Store {
     /// See [`Runtime::mutant`].
     pub(crate) fn mutant(&self) -> Option<Mutant> {
         self.runtime.mutant()
-    }
-
-    pub(crate) fn version(&self) -> Version {
-        self.version
-    }
-
-    /// Raises the version of the format. The next commit then replaces the journal.
-    pub(crate) fn require(&mut self, version: Version) {
-        self.version = self.version.max(version);
     }
 
     fn salt(&self) -> Salt {
@@ -350,7 +338,7 @@ impl Store {
         self.unwritten_bytes += if is_in_files { record.length() } else { 0 };
         self.add(entry);
         if is_full {
-            self.packing.note_full_segment();
+            self.packing.set_paused(false);
             self.seal();
         }
         entry

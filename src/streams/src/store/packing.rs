@@ -1,15 +1,13 @@
 //! Deciding which segment is compressed, and which one is unpacked for an erasure.
 
 use super::{Fault, Store};
-use crate::format::{Packing, Version};
+use crate::format::Packing;
 
 /// What a store wants to pack or unpack.
 #[derive(Default)]
 pub(super) struct PackingPlan {
     /// Whether the stream is configured with compression.
     is_enabled: bool,
-    /// Whether a segment has become full since the start. Until then, a stream keeps version 1.
-    has_new_data: bool,
     /// Whether background work has failed, and no segment has been filled or removed since.
     is_paused: bool,
     /// A message whose segment must lose its dictionary.
@@ -17,11 +15,6 @@ pub(super) struct PackingPlan {
 }
 
 impl PackingPlan {
-    pub(super) fn note_full_segment(&mut self) {
-        self.has_new_data = true;
-        self.is_paused = false;
-    }
-
     pub(super) fn set_paused(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
     }
@@ -38,8 +31,7 @@ impl Store {
     /// Returns the place of the segment to pack next. The newest one stays for the longest time.
     pub(super) fn next_to_pack(&self) -> Option<usize> {
         let plan = &self.packing;
-        let may_pack = plan.has_new_data || self.version >= Version::Two;
-        if !plan.is_enabled || plan.is_paused || !may_pack {
+        if !plan.is_enabled || plan.is_paused {
             return None;
         }
         (0..self.segments.len()).rfind(|place| {

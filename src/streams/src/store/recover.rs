@@ -3,7 +3,7 @@
 use super::Store;
 use super::segment::{REMOVED, Segment};
 use crate::files::{FoundSegment, SegmentName};
-use crate::format::{Ending, Entry, Packing, SegmentIndex, SegmentSummary, Version};
+use crate::format::{Ending, Entry, SegmentIndex, SegmentSummary};
 use crate::interface::Nanos;
 
 impl Store {
@@ -11,9 +11,6 @@ impl Store {
     fn recovered_segment(&mut self, name: SegmentName, listing: &SegmentIndex) -> Segment {
         self.seal();
         self.last_segment_number = self.last_segment_number.max(name.number);
-        if listing.packing == Packing::Packed {
-            self.require(Version::Two);
-        }
         Segment {
             end: listing.end as usize,
             file_length: listing.file_length as usize,

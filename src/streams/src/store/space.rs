@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::Store;
 use super::segment::Segment;
 use crate::files::{self, Commit, CommitError, Goal, Rewrite, Rewritten, SegmentName};
-use crate::format::{Entry, GAIN_BYTES_MIN, Packing, SegmentIndex, Version};
+use crate::format::{Entry, GAIN_BYTES_MIN, Packing, SegmentIndex};
 use crate::runtime::{Interruption, Job};
 
 /// Most segments that one background job reads.
@@ -281,8 +281,6 @@ impl Store {
             return Some(Work::Index(names));
         }
         let place = self.next_to_pack()?;
-        // This commit changes the version of the journal, before a packed segment exists.
-        self.require(Version::Two);
         self.space.interruption = Interruption::default();
         let goal = Goal::Pack {
             gain_min: self.runtime.scaled(GAIN_BYTES_MIN),

@@ -8,7 +8,7 @@ use crate::api::{ApiError, SourceInfo, StreamState};
 use crate::commit::{Committer, JournalPart, Unwritten};
 use crate::contents::Contents;
 use crate::files::{self, Commit, Outcome, RESERVE_BYTES};
-use crate::format::{Logged, Version};
+use crate::format::Logged;
 use crate::interface::{Disk, JobOutput, Mutant, Nanos};
 use crate::replicator::Replicator;
 use crate::runtime::{Job, Share, until};
@@ -275,15 +275,6 @@ fn prepare(
     let mut commit = contents.take_records(interval.is_none())?;
     let frees_space = contents.plan_space(&mut commit, committer.has_room_for_work())
         && commit.mutant != Some(Mutant::RewriteBeforeJournal);
-    if contents.store().version() < Version::Three
-        && committer.has_many_batches()
-        && committer
-            .plan(&unwritten, interval, frees_space)
-            .journal
-            .is_some()
-    {
-        contents.require(Version::Three);
-    }
     let services = account.services();
     let is_shared = interval.is_none()
         && !frees_space
@@ -294,10 +285,8 @@ fn prepare(
         && committer.lease().is_none()
         && committer.plan(&unwritten, None, false).journal.is_none()
     {
-        contents.require(Version::Three);
         committer.take_lease();
     }
-    committer.require(contents.store().version());
     let plan = committer.plan(&unwritten, interval, frees_space);
     let batch = plan.journal.map(|part| match part {
         JournalPart::Changes => contents.take_changes(),

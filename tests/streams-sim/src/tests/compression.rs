@@ -51,10 +51,6 @@ fn packed(server: &Server) -> Vec<(String, Vec<u8>)> {
     segments.filter(|(_, file)| is_packed(file)).collect()
 }
 
-fn version(server: &Server) -> u8 {
-    files(server, "journal")[0].1[8]
-}
-
 fn is_visible(server: &Server, number: u64) -> bool {
     let has = |file: &Vec<u8>| String::from_utf8_lossy(file).contains(&token(number));
     server.disk().files().values().any(has)
@@ -198,30 +194,15 @@ fn erased_message_leaves_the_dictionary_or_stays_whole() {
 }
 
 #[test]
-fn version_changes_only_with_new_data_and_compression_can_be_switched() {
+fn compression_can_be_switched() {
     let mut server = with_lines(400, "none");
     server.restart();
-    let plain = server.disk().clone();
-    let (path, old_journal) = files(&server, "journal").remove(0);
     server.update(json!({"compression": "s2"}));
     server.advance(10 * SECOND);
-    assert_eq!((version(&server), packed(&server).len()), (2, 2));
-
-    // An older server leaves the same configuration with plain segments and version 1.
-    let (_, journal) = files(&server, "journal").remove(0);
-    plain.put(&path, &[&old_journal[..16], &journal[16..]].concat());
-    let settings = Settings {
-        size_divisor: 256,
-        start: server.now(),
-        ..Settings::default()
-    };
-    let mut server = Server::on_disk(plain, settings);
-    log(&mut server, [401]);
-    server.advance(60 * SECOND);
-    assert_eq!((version(&server), packed(&server).len()), (1, 0));
-    log(&mut server, 402..=600);
+    assert_eq!(packed(&server).len(), 2);
+    log(&mut server, 401..=600);
     server.advance(10 * SECOND);
-    assert_eq!((version(&server), packed(&server).len()), (3, 3));
+    assert_eq!(packed(&server).len(), 3);
     server.update(json!({"compression": "none"}));
     log(&mut server, 601..=800);
     server.api("STREAM.PURGE.S", json!({"seq": 120}));
@@ -245,7 +226,6 @@ fn first_packing_survives_each_crash() {
     crash_everywhere(prepare, |server| {
         assert!(server.payloads("S") == [payload.clone()]);
         assert_eq!(files(server, ".seg").len(), 1);
-        assert_eq!(packed(server).len(), usize::from(version(server) == 2));
     });
 }
 
@@ -278,6 +258,5 @@ fn restore_needs_only_the_compressed_size() {
         .disk()
         .set_capacity(Some(server.disk().used_bytes() + bytes / 2));
     assert_eq!(server.code(end), 0);
-    assert_eq!(version(&server), 2);
     assert_eq!(server.payloads("S"), lines(1..=3000));
 }

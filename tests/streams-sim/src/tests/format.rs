@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use gnatsd_streams::simulated::SimulatedDisk;
+use gnatsd_streams::simulated::{Fault, SimulatedDisk};
 
-use super::crashes::crash_everywhere;
 use super::*;
 use crate::history::is_packed;
 use crate::sample;
@@ -56,18 +55,13 @@ pub(super) fn assert_contains(actual: &Value, expected: &Value, path: &str) {
 /// Compares a sample with its description, and checks the state that only later events show.
 fn check(disk: SimulatedDisk) {
     let expected = description(&disk);
-    let written = versions(&disk);
     let mut server = sample::open(disk);
     for _ in 0..2 {
         server.advance(SECOND);
         assert_contains(&sample::describe(&mut server), &expected, "");
         server.restart();
     }
-    assert_eq!(
-        versions(server.disk()),
-        written,
-        "a start raises no version"
-    );
+    assert!(versions(server.disk()).iter().all(|it| *it >= 3));
     assert_eq!(server.state("LOG")["lost"]["msgs"], json!([14]));
     assert_eq!(
         server.store(Message::new("log.id", "").with("Nats-Msg-Id", "once")),
@@ -96,7 +90,7 @@ fn check(disk: SimulatedDisk) {
 }
 
 /// Returns the versions of all journals.
-pub(super) fn versions(disk: &SimulatedDisk) -> Vec<u8> {
+fn versions(disk: &SimulatedDisk) -> Vec<u8> {
     let journals = disk
         .files()
         .into_iter()
@@ -104,11 +98,9 @@ pub(super) fn versions(disk: &SimulatedDisk) -> Vec<u8> {
     journals.map(|(_, content)| content[8]).collect()
 }
 
-fn version(server: &Server, stream: &str) -> u8 {
-    let mut files = server.disk().files().into_iter();
-    let journal =
-        files.find(|(path, _)| path.contains(&format!(".{stream}.")) && path.ends_with("journal"));
-    journal.unwrap().1[8]
+/// Returns a store whose journals have the versions 1 and 2.
+fn sample_of_version_two() -> SimulatedDisk {
+    sample::load(&Path::new(env!("CARGO_MANIFEST_DIR")).join("stores/2"))
 }
 
 fn check_version_two(server: &mut Server) {
@@ -129,18 +121,32 @@ fn check_version_two(server: &mut Server) {
 }
 
 #[test]
-fn version_changes_together_with_the_configuration() {
-    let prepare = |server: &mut Server| {
-        server.add_stream("S", json!({}));
-        server.fill(1..=2);
-        let config = stream_config("S", json!({"allow_atomic": true}));
-        server.ask(Message::api("STREAM.UPDATE.S", &config));
-    };
-    crash_everywhere(prepare, |server| {
-        let is_updated = server.api("STREAM.INFO.S", Value::Null)["config"]["allow_atomic"] == true;
-        assert_eq!(version(server, "S"), 1 + u8::from(is_updated));
-        assert_eq!(server.payloads("S"), ["1", "2"]);
-    });
+fn replacement_of_old_journals_survives_a_crash_at_any_step() {
+    let sample = sample_of_version_two();
+    for operations in (0..).step_by(gnatsd_tiers::by_tier(7, 1)) {
+        let disk = sample.clone();
+        disk.plan(Fault::Kill, operations);
+        let mut server = sample::open(disk);
+        server.advance(SECOND);
+        if server.is_alive() {
+            break;
+        }
+        server.disk().lose_power();
+        check(server.disk().clone());
+    }
+}
+
+#[test]
+fn old_journal_takes_a_purge_on_a_full_disk() {
+    let disk = sample_of_version_two();
+    for path in disk.files().keys().filter(|it| it.contains("/reserve")) {
+        disk.put(path, &[0; 6 << 10]);
+    }
+    disk.set_capacity(Some(disk.used_bytes()));
+    let mut server = sample::open(disk);
+    server.api("STREAM.PURGE.KEYS", Value::Null);
+    server.crash();
+    assert_eq!(server.state("KEYS")["messages"], 0);
 }
 
 #[test]
@@ -150,12 +156,6 @@ fn stores_of_all_releases_open_with_their_content() {
 
 #[test]
 fn store_of_this_version_opens_with_its_content() {
-    let server = sample::open(sample::create());
-    for (expected, names) in [(1, "MIRROR SOURCE"), (2, "JOBS SUMS TICKS"), (3, "BUSY")] {
-        for name in names.split(' ') {
-            assert_eq!(version(&server, name), expected, "{name}");
-        }
-    }
     check(sample::create());
 }
 

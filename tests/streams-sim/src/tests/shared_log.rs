@@ -4,7 +4,7 @@ use gnatsd_streams::check;
 use gnatsd_streams::interface::Disk;
 use gnatsd_streams::simulated::{Fault, SimulatedDisk};
 
-use super::format::{assert_contains, description, recorded, versions};
+use super::format::{assert_contains, description, recorded};
 use super::*;
 use crate::sample::shared_log::{STREAMS, add_streams, create, publish, text};
 
@@ -42,10 +42,9 @@ fn busy_streams_share_their_syncs() {
 }
 
 #[test]
-fn lone_publisher_leaves_the_format_alone() {
+fn lone_publisher_creates_no_shared_log() {
     let mut server = with_stream(json!({}));
     server.fill(1..=20);
-    assert_eq!(versions(server.disk()), [1]);
     assert!(server.disk().length(LOG).is_err());
 }
 
