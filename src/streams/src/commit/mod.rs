@@ -352,10 +352,6 @@ impl Committer {
     /// Makes all changes and all postponed syncs a promise, because the server stops. Returns
     /// `false` if there are none.
     pub(crate) fn demand_everything(&mut self, unwritten: &Unwritten) -> bool {
-        // Older servers can open the stream again when its journal has no lease.
-        if self.journal.lease.take().is_some() || self.journal.wants_snapshot {
-            self.request_snapshot();
-        }
         let is_needed = self.journal_delay(unwritten).is_some()
             || self.logged.is_some()
             || self.unsynced.is_some()

@@ -36,7 +36,7 @@ pub(crate) fn read_plain(file: &[u8], runtime: &Runtime) -> io::Result<SharedCon
     })
 }
 
-/// Returns a shared log without writes. Older servers can read it, and the id keeps leases valid.
+/// Returns a shared log without writes. Its id keeps the leases valid.
 pub(crate) fn empty_file(id: u64, runtime: &Runtime) -> Vec<u8> {
     let log = Log {
         replica: id,

@@ -134,7 +134,7 @@ impl Streams {
             Phase::Loading => self.continue_start(),
             Phase::Running if self.start.is_failing() => self.continue_start(),
             Phase::Draining if self.is_drained() => self.phase = Phase::Drained,
-            Phase::Stopping if self.has_stopped() => self.phase = Phase::Stopped,
+            Phase::Stopping if self.tasks.count() == 0 => self.phase = Phase::Stopped,
             _ => {}
         }
         let timer = self
@@ -291,10 +291,6 @@ impl Streams {
         self.start.give_up();
         self.groups.drain(&self.services);
         self.with_agent(|agent, _| agent.leave());
-    }
-
-    fn has_stopped(&mut self) -> bool {
-        self.tasks.count() == 0 && self.shared_writer.close(&self.services, &self.groups)
     }
 
     fn is_drained(&self) -> bool {

@@ -112,8 +112,6 @@ pub(crate) struct SharedWriter {
     search: Option<Job<io::Result<Vec<u64>>>>,
     search_at: Nanos,
     failures: Failures,
-    /// Whether all streams have stopped.
-    is_closing: bool,
 }
 
 impl SharedWriter {
@@ -127,7 +125,6 @@ impl SharedWriter {
             search: None,
             search_at: 0,
             failures: Failures::default(),
-            is_closing: false,
         }
     }
 
@@ -205,11 +202,7 @@ impl SharedWriter {
 
     /// Returns the streams whose leases have ended, and that no group will release.
     fn find_overdue(&self, shared: &SharedLog, groups: &Groups, runtime: &Runtime) -> Vec<u64> {
-        let mut overdue = shared.overdue(if self.is_closing {
-            NEVER
-        } else {
-            runtime.now()
-        });
+        let mut overdue = shared.overdue(runtime.now());
         overdue.retain(|id| groups.find(*id).is_none());
         overdue
     }
@@ -245,7 +238,7 @@ impl SharedWriter {
         }
         let read_due = shared.read_due();
         let write_due = shared
-            .write_due(self.is_closing || services.lacks_space())
+            .write_due(services.lacks_space())
             .max(self.gathering.due(shared.waiting()));
         if read_due <= now {
             self.reading = Some(runtime.spawn(file::read));
@@ -267,15 +260,5 @@ impl SharedWriter {
         }
         self.is_busy = true;
         timer
-    }
-
-    /// Empties the log if no stream needs it, so that an older server can open the store. Returns
-    /// whether that has ended. All streams must have stopped.
-    pub(crate) fn close(&mut self, services: &Services, groups: &Groups) -> bool {
-        if !std::mem::replace(&mut self.is_closing, true) {
-            self.search_at = 0;
-        }
-        self.run(services, groups);
-        !self.is_busy
     }
 }

@@ -49,19 +49,13 @@ fn lone_publisher_creates_no_shared_log() {
 }
 
 #[test]
-fn stop_and_recovery_leave_a_store_for_older_servers() {
-    for is_clean in [true, false] {
-        let mut server = busy_server(Settings::default());
-        assert_eq!(versions(server.disk()), [4; STREAMS]);
-        if !is_clean {
-            server.crash();
-        }
-        server.stop();
-        server.disk().lose_unsynced();
-        assert_eq!(versions(server.disk()), [3; STREAMS]);
-        assert_eq!(server.disk().files()[LOG][8], 1);
-        assert_eq!(places(server.disk(), &text(0, 6)).len(), 1);
-    }
+fn stop_syncs_the_segments_of_busy_streams() {
+    let mut server = busy_server(Settings::default());
+    server.stop();
+    server.disk().lose_unsynced();
+    server.disk().remove(LOG).unwrap();
+    server.start();
+    assert_rounds(&mut server, 7);
 }
 
 #[test]
@@ -201,15 +195,6 @@ fn further_erasures_of_a_stream_leave_the_log_alone() {
     server.api("STREAM.MSG.DELETE.S0", json!({"seq": 8}));
     assert!(server.disk().files().remove(LOG) == log);
     assert_eq!(places(server.disk(), &text(0, 7)), NOTHING);
-}
-
-#[test]
-fn stop_on_a_full_disk_leaves_a_store_for_older_servers() {
-    let mut server = busy_server(Settings::default());
-    server.disk().set_capacity(Some(server.disk().used_bytes()));
-    assert_ne!(server.code(Message::new("s0.a", [0; 100_000])), 0);
-    server.stop();
-    assert_eq!(versions(server.disk()), [3; STREAMS]);
 }
 
 #[test]
