@@ -146,7 +146,8 @@ impl Process {
         let mut info = RouteInfo {
             server_id: self.server_id.clone(),
             server_name: format!("n{}", self.host),
-            version: self.base_config.info.version.clone(),
+            // A server before 2.14.0 cannot be a member.
+            version: "3.0.0".to_owned(),
             proto: 2,
             host: "0.0.0.0".to_owned(),
             port: ROUTE_PORT,

@@ -16,10 +16,14 @@ use crate::engine::parts::Parts;
 use crate::engine::servers::{end, log, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
+use crate::leaf::Version;
 use crate::link::members::{ClusterId, Member, RouteCommand, RouteEvent, RouteView};
 use crate::proto::route::{ChannelOffer, RouteInfo};
 use crate::time::Time;
 
+/// Oldest version of gnatsd that can be a member. Earlier ones offer the same channels, but cannot
+/// read all items of the catalogue.
+const MEMBER_VERSION_MIN: Version = Version([2, 14, 0]);
 /// Time between two signs of life.
 const TICK: Duration = Duration::from_secs(1);
 /// Shortest time for which a refusal is reported. It grows with the pauses between the attempts.
@@ -195,7 +199,13 @@ impl Routes {
     }
 
     /// Returns why the server `name` on the route `key` cannot be a member.
-    fn mistake(&self, key: ConnKey, name: &str, offer: &ChannelOffer) -> Option<String> {
+    fn mistake(
+        &self,
+        key: ConnKey,
+        name: &str,
+        version: &str,
+        offer: &ChannelOffer,
+    ) -> Option<String> {
         let own = self.info.channels.as_ref()?;
         let ([own_low, own_high], [low, high]) = (own.versions, offer.versions);
         // The members of one cluster may differ, so that its domain can change one by one.
@@ -203,6 +213,10 @@ impl Routes {
         let mistake = if offer.domain != own.domain && !is_fellow {
             let [other, own] = [offer, own].map(|it| shown(it.domain.as_bytes()));
             &format!("has the JetStream domain \"{other}\" instead of \"{own}\"")
+        } else if let Some(old) = Version::parse(version).filter(|it| *it < MEMBER_VERSION_MIN) {
+            &format!(
+                "runs gnatsd {old}, and its cluster must first be upgraded to {MEMBER_VERSION_MIN}"
+            )
         } else if low.max(own_low) > high.min(own_high) {
             "runs a release of gnatsd that cannot share streams with this one"
         } else if name == self.info.server_name {
@@ -239,7 +253,7 @@ impl Routes {
             let printable = server_name(&info).to_string();
             view.foreign.extend(info.jetstream.then_some(printable));
             let offer = info.channels.filter(|_| self.session(key).is_main);
-            match offer.map(|it| self.mistake(key, &name, &it)) {
+            match offer.map(|it| self.mistake(key, &name, &info.version, &it)) {
                 Some(None) => {
                     self.channels.pairs.entry(name).or_insert_with(|| {
                         log(parts, Level::Debug, key, format_args!("Opening channels"));

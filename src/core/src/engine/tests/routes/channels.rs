@@ -216,6 +216,25 @@ fn mistakes_keep_the_route_and_clear_by_themselves() {
 }
 
 #[test]
+fn gnatsd_before_2_14_keeps_its_route_but_is_no_member() {
+    let mut c = start(&[("a", "")]);
+    let offer = r#","channels":{"versions":[1,1]}"#;
+    for (name, version, offer) in [
+        ("old", "2.12.0", offer),
+        ("released", "2.14.0", offer),
+        ("go", "2.10.29", ""),
+    ] {
+        let fields = format!(r#""proto":2,"server_name":"{name}","version":"{version}"{offer}"#);
+        join_with(&mut c, name, &fields);
+    }
+    let view = view(&mut c, 0);
+    let reason = "runs gnatsd 2.12.0, and its cluster must first be upgraded to 2.14.0";
+    assert_eq!(view.conflicts, [format!("the server \"old\" {reason}")]);
+    assert_eq!(view.connecting, ["released".into()]);
+    assert_eq!(c.cluster_shard(0).engine.routes().len(), 3);
+}
+
+#[test]
 fn other_cluster_is_refused_steadily_and_quietly() {
     let mut c = pair();
     let pass = |c: &mut Cluster, steps| {
