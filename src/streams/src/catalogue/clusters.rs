@@ -28,12 +28,9 @@ impl Cluster {
         all.any(|it| it.name == name && it.presence == Presence::WithStreams)
     }
 
-    /// Returns whether this cluster is founded and led, and its members can keep foreign entries.
+    /// Returns whether this cluster is founded and has a leader.
     pub(crate) fn can_answer_clusters(&self) -> bool {
-        let catalogue = self.catalogue();
-        catalogue.remaining().next().is_some()
-            && catalogue.takes_clusters()
-            && !self.is_leaderless()
+        self.catalogue().remaining().next().is_some() && !self.is_leaderless()
     }
 
     /// Returns the listed clusters that are away, and have never said whether they store streams.
@@ -43,8 +40,7 @@ impl Cluster {
         let all = roster.view().into_iter().flat_map(|it| &it.clusters);
         let away = all.filter(|it| it.is_listed && it.presence == Presence::Away);
         let names = away.map(|it| it.name.clone());
-        let is_unknown = |it: &String| !catalogue.clusters().contains_key(it);
-        Vec::from_iter(names.filter(|it| is_unknown(it) && catalogue.takes_clusters()))
+        Vec::from_iter(names.filter(|it| !catalogue.clusters().contains_key(it)))
     }
 
     /// Returns the other clusters that store streams, or [may do so](Self::unknown_clusters).
@@ -54,7 +50,6 @@ impl Cluster {
         (known.filter(|it| catalogue.is_storing(it)).cloned())
             .chain(self.unknown_clusters())
             .chain(self.others_with(Presence::WithStreams))
-            .filter(|_| catalogue.takes_clusters())
             .collect()
     }
 
@@ -76,7 +71,7 @@ impl Cluster {
     pub(crate) fn unlisted_cluster(&self) -> Option<String> {
         let catalogue = self.catalogue();
         let mut present = self.others_with(Presence::WithStreams).into_iter();
-        present.find(|it| !catalogue.is_storing(it) && catalogue.takes_clusters())
+        present.find(|it| !catalogue.is_storing(it))
     }
 
     /// Returns the stream with a name in another cluster. A reservation counts only while its

@@ -30,7 +30,7 @@ impl Sender {
     fn send(&mut self, cluster: &Cluster, stream: u64, deposit: &mut Deposit, leader: &Member) {
         let now = cluster.now();
         let is_recent = |it: &(Member, Nanos)| it.0 == *leader && now < it.1 + REPEAT_AFTER;
-        if !deposit.has_pending() || self.sent.as_ref().is_some_and(is_recent) {
+        if deposit.is_confirmed() || self.sent.as_ref().is_some_and(is_recent) {
             return;
         }
         if self.sent.replace((leader.clone(), now)).is_none() {
@@ -80,7 +80,7 @@ impl Depositor {
 
     pub(crate) fn has_pending(&self, stream: u64) -> bool {
         self.deposit(stream)
-            .is_some_and(|it| it.borrow().has_pending())
+            .is_some_and(|it| !it.borrow().is_confirmed())
     }
 
     /// Notes that the catalogue has committed the batch with this number.
@@ -115,7 +115,6 @@ impl Depositor {
                 return false;
             };
             let mut deposit = deposit.borrow_mut();
-            deposit.set_postponed(!cluster.catalogue().takes_deposits());
             let leader = cluster
                 .roster()
                 .pulse(cluster.own())
@@ -123,7 +122,7 @@ impl Depositor {
             if let Some(leader) = leader {
                 sender.send(cluster, *stream, &mut deposit, &leader);
             }
-            let has_news = std::mem::take(&mut sender.has_news) || !deposit.has_pending();
+            let has_news = std::mem::take(&mut sender.has_news) || deposit.is_confirmed();
             tasks.extend((deposit.has_answers() && (has_news || is_tick)).then_some(sender.task));
             !deposit.is_confirmed()
         });

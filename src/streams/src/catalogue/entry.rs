@@ -281,10 +281,12 @@ pub(crate) struct Profile {
     pub(crate) max_groups: Option<u64>,
     /// Whether an operator has removed it. Its next process joins again.
     pub(crate) is_removed: bool,
-    /// Whether its version can read [`Item::Consumer`].
+    /// Always `true` in a pulse. Version 2.14.0 stores no [`Item::Consumer`] until each profile has
+    /// this flag.
     #[serde(default)]
     pub(crate) knows_deposits: bool,
-    /// Whether its version can read [`Item::Cluster`] and [`Item::Foreign`].
+    /// Always `true` in a pulse. Version 2.14.0 stores no [`Item::Cluster`] or [`Item::Foreign`]
+    /// until each profile has this flag.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) knows_clusters: bool,
     /// The *stop record* of a process that ends in order, sorted by the streams. Until the next

@@ -77,10 +77,9 @@ pub(crate) struct Pulse {
     pub(crate) is_listening: bool,
     /// Whether it stops, or cannot write.
     pub(crate) refuses_streams: bool,
-    #[serde(default)]
     pub(crate) health: HealthReport,
-    /// The time on the member's clock when it sent this pulse. Older members send none.
-    pub(crate) time_of_day: Option<Nanos>,
+    /// The time on the member's clock when it sent this pulse.
+    pub(crate) time_of_day: Nanos,
     /// Whether its catalogue has all that was committed before its start.
     pub(crate) is_fresh: bool,
     /// Whether it has a replica of the catalogue that is not empty. Only then do others join.
@@ -93,16 +92,13 @@ pub(crate) struct Pulse {
     pub(crate) offers: Vec<Entry>,
     pub(crate) rescue: Option<Consent>,
     /// The members whose volumes it needs for a takeover.
-    #[serde(default)]
     pub(crate) awaited_volumes: Vec<Member>,
     /// Whether its takeover keeps it from founding.
-    #[serde(default)]
     pub(crate) is_importing: bool,
     /// Whether it is about to stop.
-    #[serde(default)]
     pub(crate) is_leaving: bool,
-    /// The JetStream domain of the member, which may be empty. Older members send none.
-    pub(crate) domain: Option<String>,
+    /// The JetStream domain of the member, which may be empty.
+    pub(crate) domain: String,
 }
 
 /// A rescue as its requesting member has proposed it.

@@ -155,13 +155,9 @@ impl Roster {
 
     /// Returns a member whose JetStream domain differs from that of this one, and that domain.
     pub(crate) fn with_other_domain(&self) -> Option<(&Member, &str)> {
-        let own = self.pulse(&self.own)?.domain.as_deref()?;
-        self.fellows().find_map(|it| {
-            Some((
-                &it.profile.name,
-                it.domain.as_deref().filter(|it| *it != own)?,
-            ))
-        })
+        let own = &self.pulse(&self.own)?.domain;
+        let other = self.fellows().find(|it| it.domain != *own)?;
+        Some((&other.profile.name, &other.domain))
     }
 
     pub(crate) fn pulse(&self, member: &str) -> Option<&Pulse> {

@@ -97,9 +97,10 @@ impl Cluster {
     /// Notes the pulse of a member, which may be this one.
     pub(crate) fn note_pulse(&self, member: Member, pulse: Pulse) {
         if member != self.own {
-            let own_lead = pulse
-                .time_of_day
-                .map(|it| self.runtime().time_of_day().saturating_sub(it));
+            let own_lead = self
+                .runtime()
+                .time_of_day()
+                .saturating_sub(pulse.time_of_day);
             self.services
                 .health_mut()
                 .note_peer(member.clone(), pulse.health, own_lead);

@@ -129,11 +129,6 @@ impl Catalogue {
         self.deleted.values()
     }
 
-    /// Returns whether each member can read deposited consumers, or must do so already.
-    pub(super) fn takes_deposits(&self) -> bool {
-        !self.consumers.is_empty() || self.remaining().all(|it| it.knows_deposits)
-    }
-
     pub(super) fn consumers(&self, stream: u64) -> Option<&Deposited> {
         self.consumers.get(&stream)
     }
@@ -150,11 +145,6 @@ impl Catalogue {
     /// Returns the streams and names of the consumers that have changed since the last call.
     pub(super) fn take_changed_consumers(&mut self) -> Vec<(u64, Rc<str>)> {
         std::mem::take(&mut self.changed_consumers)
-    }
-
-    /// Returns whether each member can read the items about other clusters, or must do so already.
-    pub(super) fn takes_clusters(&self) -> bool {
-        !self.clusters.is_empty() || self.remaining().all(|it| it.knows_clusters)
     }
 
     pub(crate) fn clusters(&self) -> &BTreeMap<String, ClusterProfile> {
@@ -287,27 +277,5 @@ impl Catalogue {
         self.unsettled.remove(&id);
         self.deleted.remove(&id);
         self.changes.insert(id, entry);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn deposits_wait_until_each_older_member_is_upgraded_or_removed() {
-        for (rest, is_ready) in [
-            (r#""is_removed":false"#, false),
-            (r#""is_removed":true"#, true),
-            (r#""is_removed":false,"knows_deposits":true"#, true),
-        ] {
-            let json = format!(r#"{{"name":"a","run":1,"tags":[],"limits":[0,0],{rest}}}"#);
-            let item = Item::Member(serde_json::from_str(&json).unwrap());
-            let mut catalogue = Catalogue::default();
-            catalogue.update(Vec::new(), &Runs::default(), vec![(1, item)], 1);
-            assert_eq!(catalogue.takes_deposits(), is_ready);
-            catalogue.set_consumer(1, "C".into(), Some("{}".into()));
-            assert!(catalogue.takes_deposits());
-        }
     }
 }

@@ -1,8 +1,8 @@
-//! The JSON that released versions send and store, which every later version must understand.
+//! The JSON that each release has stored, and that the last one sends to other members.
 //!
 //! Each line of a file in `texts/` has a kind, a blank, and a text from the serializer of that
 //! release. Each field has a value other than its default somewhere, so no decoder can ignore it.
-//! **Never change these files.** A new variant or field gets its text in a new file.
+//! **Never change a text.** A new variant or field gets its text in a new file.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -17,11 +17,9 @@ use crate::services::Obstacle;
 use crate::simulated::SimulatedDisk;
 
 /// The files with the recorded texts.
-const FILES: [&str; 4] = [
+const FILES: [&str; 2] = [
     include_str!("texts/76a216fd.txt"),
-    include_str!("texts/health.txt"),
-    include_str!("texts/stop.txt"),
-    include_str!("texts/clusters.txt"),
+    include_str!("texts/0bec63f5.txt"),
 ];
 
 /// Asserts that each pattern matches one of the values. It compiles only if the patterns are

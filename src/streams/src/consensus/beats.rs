@@ -11,7 +11,7 @@ use crate::format::{LogPosition, Reader, put_all};
 use crate::interface::{Frame, Member, Mutant, Nanos, Rule};
 use crate::runtime::Runtime;
 
-/// The first bytes of a beat. It belongs to no group and is no JSON, so older members ignore it.
+/// The first bytes of a beat. They tell it from the frames of groups, and from JSON.
 const START: [u8; 2] = [0, 0];
 
 /// Ticks between two beats without news.
@@ -113,8 +113,7 @@ impl Beats {
         })
     }
 
-    /// Returns whether a group with this member may sleep, and begins the beats with it. An older
-    /// member sends none, so its groups stay awake.
+    /// Returns whether a group with this member may sleep, and begins the beats with it.
     pub(super) fn allow_sleep(&mut self, member: &Member, runtime: &Runtime) -> bool {
         let partner = self.partner(member, runtime);
         // The member ignores the news in a beat that reports a missed one.

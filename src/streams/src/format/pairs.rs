@@ -1,4 +1,4 @@
-//! Numbers that belong together. Their JSON is a pair, which members of all versions exchange.
+//! Numbers that belong together. Their JSON is a pair, which members exchange.
 
 use serde::{Deserialize, Serialize};
 

@@ -397,13 +397,13 @@ impl CatalogueReplica {
         }
         let mut pulse = self.pulse(offers, local.groups);
         let last = cluster.roster().pulse(cluster.own()).cloned();
-        pulse.time_of_day = last.as_ref().and_then(|it| it.time_of_day);
+        pulse.time_of_day = last.as_ref().map_or(0, |it| it.time_of_day);
         if cluster.is_leader() && last.as_ref().is_none_or(|it| it.leader != pulse.leader) {
             log::info!("JetStream leads the catalogue of its cluster");
             advisories::advise_of_catalogue(&cluster, &self.describe(local.groups));
         }
         if is_due || last.as_ref() != Some(&pulse) {
-            pulse.time_of_day = Some(cluster.runtime().time_of_day());
+            pulse.time_of_day = cluster.runtime().time_of_day();
             cluster.broadcast(&Message::Pulse(pulse.into()));
         }
         command
@@ -495,7 +495,7 @@ impl CatalogueReplica {
                 || cluster.services().is_disk_full()
                 || !health.can_write(),
             health,
-            time_of_day: None,
+            time_of_day: 0,
             offers,
             is_fresh: self.is_fresh,
             has_files: groups.get(self.id).is_some_and(|it| it.last() > 0),
@@ -507,7 +507,7 @@ impl CatalogueReplica {
             awaited_volumes: self.takeover.awaited(),
             is_importing: !self.takeover.may_found(),
             is_leaving: self.is_leaving,
-            domain: Some(options.domain.clone()),
+            domain: options.domain.clone(),
         }
     }
 

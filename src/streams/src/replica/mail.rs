@@ -2,7 +2,7 @@
 
 use crate::format::{Checkpoint, Lineage, Reader, Revision, Runs, put_all, put_bytes};
 
-/// The kind of [`Mail::Pulls`]. Members of commit 76a216fd drop this and all higher kinds.
+/// The kind of [`Mail::Pulls`].
 const PULLS: u64 = 8;
 
 /// The kind of [`Mail::PullsEnded`].
@@ -52,7 +52,7 @@ pub(super) struct Supply<'a> {
     /// Whether it has none of the wanted records beyond these.
     pub(super) is_complete: bool,
     /// For a complete catch-up: a journal with the whole state. For a request without records: the
-    /// first sequence, which members of commit 76a216fd leave out.
+    /// first sequence.
     pub(super) snapshot: &'a [u8],
     pub(super) records: &'a [u8],
 }

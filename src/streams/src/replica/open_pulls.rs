@@ -5,7 +5,7 @@
 //!
 //! 1. the old leader, if it has handed over,
 //! 2. its successor,
-//! 3. each follower, because the successor may have restarted, or be of an older version.
+//! 3. each follower, because the successor may have restarted.
 
 use std::collections::BTreeSet;
 

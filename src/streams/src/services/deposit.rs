@@ -55,7 +55,6 @@ pub(crate) struct Deposit {
     /// The answers with their deadlines.
     waiting: Vec<(Nanos, DepositAnswer)>,
     waiting_bytes: usize,
-    is_postponed: bool,
 }
 
 impl Deposit {
@@ -69,7 +68,6 @@ impl Deposit {
             sent: DepositBatch::new(),
             waiting: Vec::new(),
             waiting_bytes: 0,
-            is_postponed: false,
         }
     }
 
@@ -124,19 +122,9 @@ impl Deposit {
         self.changed.is_empty() && self.sent.is_empty()
     }
 
-    /// Sets whether the changes wait for the upgrade of a member. No answer waits that long.
-    pub(crate) fn set_postponed(&mut self, is_postponed: bool) {
-        self.is_postponed = is_postponed && !self.is_confirmed();
-    }
-
-    /// Returns whether any consumer [is pending](Self::is_pending).
-    pub(crate) fn has_pending(&self) -> bool {
-        !self.is_postponed && !self.is_confirmed()
-    }
-
     /// Returns whether the last change of a consumer is on its way to the catalogue.
     pub(crate) fn is_pending(&self, name: &str) -> bool {
-        !self.is_postponed && (self.changed.contains_key(name) || self.sent.contains_key(name))
+        self.changed.contains_key(name) || self.sent.contains_key(name)
     }
 
     /// Holds an answer back while its consumer is pending. Returns the longest wait.
@@ -174,23 +162,6 @@ impl Deposit {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn postponed_change_is_answered_at_once_and_sent_later() {
-        let mut deposit = Deposit::new(1, Deposited::new(), Rc::default());
-        deposit.set("C", Some("{}".into()));
-        let held = DepositAnswer {
-            consumer: "C".into(),
-            caller: Caller::default(),
-            answer: Ok(Vec::new()),
-        };
-        deposit.hold(held, 0);
-        assert!(deposit.take_answers(0).is_empty());
-        deposit.set_postponed(true);
-        assert!(deposit.take_answers(0)[0].answer.is_ok());
-        deposit.set_postponed(false);
-        assert!(deposit.has_pending() && deposit.batch().contains_key("C"));
-    }
 
     #[test]
     fn deletion_is_sent_only_if_the_catalogue_can_have_the_consumer() {

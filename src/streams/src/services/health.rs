@@ -136,8 +136,8 @@ pub(crate) fn is_clock_wrong(leads: impl Iterator<Item = Nanos> + Clone) -> bool
 /// What another member has reported last.
 struct Peer {
     report: HealthReport,
-    /// Duration by which the own clock is ahead of its clock, if it has sent its time.
-    own_lead: Option<Nanos>,
+    /// Duration by which the own clock is ahead of its clock.
+    own_lead: Nanos,
 }
 
 /// The health of this member, and what the present members have said about theirs.
@@ -206,12 +206,7 @@ impl MemberHealth {
     }
 
     /// Notes the report of another member, and by how much the own clock was ahead of its clock.
-    pub(crate) fn note_peer(
-        &mut self,
-        member: Member,
-        report: HealthReport,
-        own_lead: Option<Nanos>,
-    ) {
+    pub(crate) fn note_peer(&mut self, member: Member, report: HealthReport, own_lead: Nanos) {
         self.peers.insert(member, Peer { report, own_lead });
     }
 
@@ -228,11 +223,10 @@ impl MemberHealth {
             false => self.failing_for.saturating_sub(1),
         };
         self.measure_speed(disk);
-        self.wrong_clock_ticks =
-            match is_clock_wrong(self.peers.values().filter_map(|it| it.own_lead)) {
-                true => self.wrong_clock_ticks.saturating_add(1),
-                false => 0,
-            };
+        self.wrong_clock_ticks = match is_clock_wrong(self.peers.values().map(|it| it.own_lead)) {
+            true => self.wrong_clock_ticks.saturating_add(1),
+            false => 0,
+        };
         let findings = [
             (self.failing_for > 0, Ailment::Failing),
             (disk.stalled_ticks >= ILL_TICKS, Ailment::Hanging),
@@ -325,7 +319,7 @@ mod tests {
                     self.members[own].tick(sample.unwrap_or_default(), 0);
                     let report = self.members[own].own();
                     for other in (0..3).filter(|it| *it != own) {
-                        self.members[other].note_peer(own.to_string().into(), report, None);
+                        self.members[other].note_peer(own.to_string().into(), report, 0);
                     }
                 }
             }
@@ -391,7 +385,7 @@ mod tests {
         ] {
             let mut health = MemberHealth::default();
             for (name, lead) in ["a", "b"].into_iter().zip(leads) {
-                health.note_peer(name.into(), HealthReport::default(), Some(lead * SECOND));
+                health.note_peer(name.into(), HealthReport::default(), lead * SECOND);
             }
             for _ in 0..CLOCK_TICKS {
                 assert!(!health.own().is_ill());

@@ -167,7 +167,7 @@ impl Registrar {
         batch: DepositBatch,
     ) {
         self.follow_reign(cluster);
-        if cluster.is_leader() && cluster.catalogue().takes_deposits() {
+        if cluster.is_leader() {
             self.deposits
                 .propose(cluster, holder, stream, number, batch);
         }
@@ -185,7 +185,7 @@ impl Registrar {
         account: impl Fn(&str) -> Rc<Account>,
     ) {
         self.follow_reign(cluster);
-        if !cluster.is_leader() || !cluster.catalogue().takes_clusters() {
+        if !cluster.is_leader() {
             return;
         }
         let Ok(Envelope {
@@ -227,9 +227,7 @@ impl Registrar {
             self.review_at = cluster.now() + TICK;
             rescue::advance(cluster, &account);
             deposits::remove_unused(cluster);
-            if cluster.catalogue().takes_clusters() {
-                foreign::enrol(cluster);
-            }
+            foreign::enrol(cluster);
         }
         self.run_clusters(cluster, &account);
         let mut queues = Vec::from_iter(&mut self.queues);
@@ -248,10 +246,7 @@ impl Registrar {
     fn run_clusters(&mut self, cluster: &Rc<Cluster>, account: impl Fn(&str) -> Rc<Account>) {
         self.comparisons.retain(|_, it| !has_ended(it));
         for name in cluster.others_with(Presence::WithStreams) {
-            if cluster.is_leader()
-                && cluster.catalogue().takes_clusters()
-                && !self.comparisons.contains_key(&name)
-            {
+            if cluster.is_leader() && !self.comparisons.contains_key(&name) {
                 let system = account(&cluster.services().options().system_account);
                 let desk = Desk::new(cluster.clone(), system, self.shared.clone());
                 let mut work: Work = Box::pin(foreign::compare(desk, name.clone()));
