@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use gnatsd_support::crc32c::crc32c;
+use crc32c::crc32c;
 use gnatsd_support::soak::long_time;
 use gnatsd_support::{Driver, Message, RawClient, Server, TIMEOUT, long, on_shards, wait_until};
 use rustix::process::Signal;

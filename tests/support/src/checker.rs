@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::ops::{AddAssign, Range};
 
-use super::crc32c::crc32c;
 use super::ranges::Ranges;
 
 /// Content of a numbered test message.
@@ -57,7 +56,7 @@ impl Body {
             let count = every_byte.len().min(bytes - 4 - out.len());
             out.extend_from_slice(&every_byte[..count]);
         }
-        let sum = crc32c(&out);
+        let sum = crc32c::crc32c(&out);
         out.extend_from_slice(&sum.to_le_bytes());
         out
     }
@@ -70,7 +69,7 @@ impl Body {
         let (sequence, rest) = rest.split_first_chunk()?;
         let (length, _) = rest.split_first_chunk()?;
         let whole = u32::try_from(bytes.len()).ok()? == u32::from_le_bytes(*length)
-            && crc32c(content) == u32::from_le_bytes(*sum);
+            && crc32c::crc32c(content) == u32::from_le_bytes(*sum);
         whole.then_some(Self {
             run: u64::from_le_bytes(*run),
             publisher: u32::from_le_bytes(*publisher),

@@ -16,7 +16,7 @@
 //! | `wire` | client socket with optional TLS |
 //! | `certs`, `nkey` | certificate authorities, certificates and nkeys |
 //! | `message` | parser for `MSG` and `HMSG` |
-//! | `checker`, `ranges`, `crc32c` | numbered messages, and the counts of lost and wrong ones |
+//! | `checker`, `ranges` | numbered messages, and the counts of lost and wrong ones |
 //! | `shards` | statistics of the shards, and clients on selected shards |
 //! | `load` | publishers, and subscribers that read fast, slowly or not at all |
 //! | `background` | unchecked load with thousands of connections on two threads |
@@ -49,7 +49,6 @@ pub mod certs;
 pub mod checker;
 pub mod client;
 pub mod cluster;
-pub mod crc32c;
 pub mod delays;
 pub mod driver;
 pub mod frozen;

@@ -11,7 +11,6 @@ use std::env;
 use gnatsd_tiers::{Tier, is_sized_by_tier, tier};
 
 use super::builder::SERVER_VARIABLE;
-use super::crc32c::crc32c;
 use super::driver::Driver;
 use super::soak::is_soak_run;
 
@@ -160,7 +159,7 @@ fn keep_only(combinations: &mut Vec<Combination>, only: &str) {
 
 /// Returns the combination with which the first tier runs the test `name`.
 fn first_tier_choice(name: &str, combinations: &[Combination]) -> Combination {
-    combinations[crc32c(name.as_bytes()) as usize % combinations.len()]
+    combinations[crc32c::crc32c(name.as_bytes()) as usize % combinations.len()]
 }
 
 #[cfg(test)]
