@@ -131,7 +131,7 @@ ROWS = {
     "If clients need a certificate": Row(error="Clients need a certificate", is_right=lambda _, facts, __: any(
         re.match(r"\S+ (plain|tls) stranger logs in", it) for it in facts) or not facts),
     "A `tls` block needs": Row(error="tls needs cert_file", is_right=has_block("tls", lambda it: not it.entries)),
-    "A negative": Row(error="max_connections must be", is_right=lambda file, *_: file.get("max_connections") == -1),
+    "A negative": Row(error="must be 0 for no clients", is_right=lambda file, *_: file.get("max_connections") == -1),
 }
 
 
