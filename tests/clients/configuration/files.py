@@ -108,7 +108,8 @@ class Generator:
         else:
             self.unused = self.unused or list(USERS)
             name = self.unused.pop(self.random.randrange(len(self.unused)))
-            user.entries += Block(user=name, password=None if self.chance(0.08 if name == CERTIFIED else 0.005) else "pw").entries
+            lacks_password = self.chance(0.08 if name == CERTIFIED else 0.005)
+            user.entries += Block(user=name, password=None if lacks_password else "pw").entries
         return user
 
     def permissions(self) -> Block:
