@@ -1,8 +1,7 @@
 //! Sends and receives the notices about slow subjects, which `connections/slow_subjects.rs`
 //! explains.
 //!
-//! A notice is a receipt with arguments, which an older gnatsd ignores: `+OK <account> <subject>
-//! <receiver> <1 or 0>`.
+//! A notice is a receipt with arguments: `+OK <account> <subject> <receiver> <1 or 0>`.
 
 use std::time::Duration;
 
