@@ -1,6 +1,6 @@
 //! The times at which a scheduled message is stored.
 
-use jiff::tz::TimeZone;
+use jiff::tz::{self, TimeZone, TimeZoneDatabase};
 
 use super::ApiError;
 use super::cron::Cron;
@@ -18,10 +18,14 @@ pub enum Schedule {
     Cron(Box<Cron>),
 }
 
-/// Looks a zone up in the data of the system, or in the built-in data if the system has none.
-fn find_zone(name: &[u8]) -> Option<TimeZone> {
+/// Looks a zone up in the data of the `system`, and then in the built-in data. An update of the
+/// system can remove a name that a stored schedule has.
+fn find_zone(system: &TimeZoneDatabase, name: &[u8]) -> Option<TimeZone> {
     let name = str::from_utf8(name).ok()?;
-    TimeZone::get(name).ok().filter(|it| !it.is_unknown())
+    let zone = system
+        .get(name)
+        .or_else(|_| TimeZoneDatabase::bundled().get(name));
+    zone.ok().filter(|it| !it.is_unknown())
 }
 
 impl Schedule {
@@ -30,7 +34,7 @@ impl Schedule {
     pub fn parse(value: &[u8], zone: &[u8]) -> Result<Self, ApiError> {
         let zone = match zone {
             b"" => None,
-            name => Some(find_zone(name).ok_or(ApiError::SCHEDULE_TIME_ZONE_INVALID)?),
+            name => Some(find_zone(tz::db(), name).ok_or(ApiError::SCHEDULE_TIME_ZONE_INVALID)?),
         };
         Self::parse_in(value, zone).ok_or(ApiError::SCHEDULE_PATTERN_INVALID)
     }
@@ -74,6 +78,12 @@ mod tests {
             .ok()?
             .after(friday.0)?;
         Some(Time(time).to_string())
+    }
+
+    #[test]
+    fn zone_that_the_system_lacks_comes_from_the_built_in_data() {
+        let find = |name| find_zone(&TimeZoneDatabase::none(), name);
+        assert!(find(b"US/Eastern").is_some() && find(b"US/Nowhere").is_none());
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::format::{Entry, Flags, Record};
 use crate::interface::{CLOCK_STEP_MIN, Nanos};
 use crate::links::protocol::Headers;
 use crate::runtime::NEVER;
+use crate::services::StreamName;
 use crate::store::Fault;
 use crate::subjects::Filter;
 
@@ -116,13 +117,25 @@ impl Lifetimes {
         }
     }
 
-    pub(super) fn add(&mut self, record: &Record, fields: &PublishHeaders, config: &StreamConfig) {
+    pub(super) fn add(
+        &mut self,
+        record: &Record,
+        fields: &PublishHeaders,
+        config: &StreamConfig,
+        stream: &StreamName,
+    ) {
         let ttl = Ttl::parse(fields.ttl).ok().filter(|_| config.allow_msg_ttl);
-        let schedule = config
-            .allow_msg_schedules
-            .then(|| fields.runnable_schedule());
-        let fires_at = match schedule.flatten() {
-            Some(schedule) => self.schedules.add(record.sequence, schedule, record.time),
+        let has_schedule = config.allow_msg_schedules && !fields.schedule.is_empty();
+        let fires_at = match has_schedule.then(|| fields.runnable_schedule()) {
+            Some(Some(schedule)) => self.schedules.add(record.sequence, schedule, record.time),
+            Some(None) => {
+                log::warn!(
+                    "{stream} cannot run the schedule in message {}, whose time zone, pattern or \
+                     target is invalid. Publish it again",
+                    record.sequence
+                );
+                NEVER
+            }
             None => NEVER,
         };
         if ttl.is_none() && fires_at == NEVER {
@@ -271,7 +284,8 @@ impl Contents {
             if !self.lifetimes.timed.contains_key(&entry.sequence) {
                 let record = self.store.read(&entry).await?;
                 let fields = PublishHeaders::parse(record.headers);
-                self.lifetimes.add(&record, &fields, &self.config);
+                self.lifetimes
+                    .add(&record, &fields, &self.config, &self.name);
             }
             self.runtime.pace(50 + entry.length as usize / 32).await;
         }

@@ -384,7 +384,8 @@ impl Contents {
                     .add(fields.id, record.sequence, record.time, is_in_window);
             }
             if record.flags.has(Flags::TIMED) {
-                self.lifetimes.add(&record, &fields, &self.config);
+                self.lifetimes
+                    .add(&record, &fields, &self.config, &self.name);
             }
         }
     }
