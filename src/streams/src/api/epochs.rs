@@ -172,10 +172,6 @@ mod tests {
                 "the origin was created anew, and uses the sequences of the copies again",
             ),
             (
-                ApiError::ORIGIN_REPLACED,
-                "the origin was replaced by a stream that continues its sequences",
-            ),
-            (
                 ApiError::origin_rolled_back(1),
                 "the origin has lost copied messages, and uses their sequences again after 1",
             ),

@@ -132,7 +132,6 @@ constants! {
     MAX_STREAMS = 400 10027 "maximum number of streams reached";
     MEMORY_EXCEEDED = 500 10028 "insufficient memory resources available";
     ORIGIN_CREATED_ANEW = 500 10029 "the origin was created anew, and uses the sequences of the copies again";
-    ORIGIN_REPLACED = 500 10029 "the origin was replaced by a stream that continues its sequences";
     MIRROR_MESSAGE_SIZE = 400 10030 "stream mirror must have max message size >= source";
     MIRROR_WITH_SOURCES = 400 10031 "stream mirrors can not also contain other sources";
     MIRROR_WITH_SUBJECTS = 400 10034 "stream mirrors can not contain subjects";

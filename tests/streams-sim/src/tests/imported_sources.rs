@@ -444,20 +444,6 @@ fn deleted_copy_takes_along_a_consumer_that_it_could_not_inherit() {
 }
 
 #[test]
-fn source_finds_the_consumer_of_nats_server_on_an_older_gnatsd() {
-    let mut server = with_doubt_after("interest", true, |it, _| add_go_consumer(it));
-    // That server refuses each update with `sourcing`.
-    connect_through(&mut server, |request| match body(&request) {
-        it if it["action"] == "update" && it["config"]["sourcing"] == true => {
-            refusal(&request, 10149)
-        }
-        _ => request,
-    });
-    assert_eq!(server.payloads("S"), ["3", "4"]);
-    assert_eq!(consumers(&mut server), json!([GO_CONSUMER, "slow"]));
-}
-
-#[test]
 fn source_that_has_begun_before_its_start_goes_on() {
     let mut server = with_stream(json!({}));
     server.add_stream("O", json!({}));

@@ -89,12 +89,6 @@ impl SourceCalls<'_> {
                 self.follow_retention(is_work_queue);
             }
             (None, None) if is_missing && position.inherited_consumer().is_some() => {
-                reader.inquire(Inquiry::Consumer, account, committer.gate());
-            }
-            (Some(Inquiry::Consumer), _) if has_error(ApiError::DIRECT_DURABLE) => {
-                reader.note_found_consumer(account);
-            }
-            (Some(Inquiry::Consumer), _) if answer.is_object() => {
                 position.forget_go_consumer();
                 committer.demand_journal();
                 reader.forget_consumer(account);

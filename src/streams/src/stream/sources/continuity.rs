@@ -4,7 +4,6 @@
 //! | the request has | sender |
 //! | --- | --- |
 //! | the copied sequence of each [epoch](Epochs), and the [times](super::lost_end) | gnatsd |
-//! | one epoch | an older gnatsd |
 //! | a time at which the origin existed | gnatsd, before the origin has told an epoch |
 //! | an identity | a source in nats-server 2.15, or one that has last read such a server |
 //! | nothing | a new copy, and any other one in nats-server |
@@ -45,14 +44,14 @@ pub(crate) async fn check(
 ) -> Result<Accepted, Failure> {
     let history = contents.rollbacks().history();
     let known = config.origin_created();
-    let copied = config.take_copied_epochs();
+    let copied = config.take_copied_epochs().unwrap_or_default();
     let end = config.take_copied_end();
     match (config.origin_seen(), known) {
         (Some(_), _) if known == history.present() => {
             check_end(contents, config, end.as_ref(), floor).await?
         }
-        (Some((_, is_mirror)), Some(known)) => {
-            let refusal = refusal(account, contents, config, is_mirror, known, copied).await?;
+        (Some((_, is_mirror)), Some(_)) => {
+            let refusal = refusal(contents, config, is_mirror, &copied).await?;
             return Err(refusal.into());
         }
         (Some((time, is_mirror)), None) => check_time(contents, config, is_mirror, time).await?,
@@ -207,21 +206,18 @@ async fn common_end(
     Ok(Some(if is_wrong { 0 } else { guess }))
 }
 
-/// Returns the error for a copy that has last seen the epoch `known`, which is over.
+/// Returns the error for a copy whose last `copied` epoch is over.
 ///
 /// The copy must store the present epoch before it gets a message. Otherwise, a crash could leave
 /// it with the copies of one epoch and the name of another.
 async fn refusal(
-    account: &Account,
     contents: &mut Contents,
     config: &ConsumerConfig,
     is_mirror: bool,
-    known: Nanos,
-    copied: Option<Epochs>,
+    copied: &Epochs,
 ) -> Result<ApiError, Fault> {
     let position = position(config);
-    let only_known = Epochs(vec![(known, position)]);
-    let common = common_end(contents, config, copied.as_ref().unwrap_or(&only_known)).await?;
+    let common = common_end(contents, config, copied).await?;
     let is_related = common.is_some() || contents.is_restored();
     let mut next = common.unwrap_or(0);
     if next < position {
@@ -236,17 +232,10 @@ async fn refusal(
             next = position;
         }
     }
-    Ok(match copied {
-        Some(_) => ApiError::origin_changed(next, contents.rollbacks().history()),
-        None if next == position => ApiError::ORIGIN_REPLACED,
-        None if !is_related => ApiError::ORIGIN_CREATED_ANEW,
-        None => match refill(account, contents, next, position).await? {
-            Refill::Same => ApiError::ORIGIN_REPLACED,
-            Refill::Pending => ApiError::ORIGIN_CATCHES_UP,
-            Refill::Different if next == 0 => ApiError::ORIGIN_CREATED_ANEW,
-            Refill::Different => ApiError::origin_rolled_back(next),
-        },
-    })
+    Ok(ApiError::origin_changed(
+        next,
+        contents.rollbacks().history(),
+    ))
 }
 
 /// Checks a copy that only knows that its origin has existed at the time `seen_at`.

@@ -59,7 +59,6 @@ impl SourceCalls<'_> {
                 error = Some(ApiError::origin_rolled_back(next));
                 false
             }
-            (None, Some(it)) if *it == ApiError::ORIGIN_REPLACED => position.go_on_after(before),
             (None, _) if is_mirror => false,
             (None, Some(it)) if *it == ApiError::ORIGIN_CREATED_ANEW => position.go_on_after(0),
             (None, other) => {

@@ -48,8 +48,6 @@ pub(super) struct OwnConsumer {
     pub(super) stalls_from: Option<Nanos>,
     /// Whether a stream on another server has its usual name.
     has_rival: bool,
-    /// Whether the origin is an older gnatsd that has the consumer of nats-server.
-    is_found: bool,
     /// Whether [`Inquiry::Rewind`] has been sent since the last outage.
     is_rewound: bool,
 }
@@ -94,15 +92,9 @@ impl SourceReader {
         }
         let (subject, mut config) = self.describe(position, &runtime.random_name(12), account);
         self.name_owner(&mut config, owner, account);
-        let is_found = std::mem::take(&mut self.consumer.is_found);
-        if is_found && config.is_start_stale() {
-            // That server goes on from the floor only if the request has no start.
-            config.start_at(0);
-            config.deliver_policy = DeliverPolicy::All;
-        }
         let acks = self.plan_acks(position, &mut config);
         let mut body = json!({ "stream_name": self.spec.source().name, "config": config });
-        if position.inherited_consumer().is_some() && !is_found {
+        if position.inherited_consumer().is_some() {
             // Streams on other servers can have the same names, so this must create no consumer.
             body["action"] = json!("update");
         }
@@ -340,12 +332,6 @@ impl SourceReader {
         self.origin.set_confirmation(Confirmation::Acknowledgements);
         let has_asked = !self.comparison.needs_search();
         self.wait_after(has_asked.then_some(Inquiry::State), account);
-    }
-
-    /// Lets the next request replace the consumer that [`Inquiry::Consumer`] has found.
-    pub(in crate::stream::sources) fn note_found_consumer(&mut self, account: &Account) {
-        self.consumer.is_found = true;
-        self.stop(account);
     }
 
     /// Moves the durable consumer back to a sequence. Returns `false` if that has been tried.

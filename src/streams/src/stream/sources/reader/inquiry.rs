@@ -40,9 +40,6 @@ pub(in crate::stream::sources) enum Inquiry {
         end: Option<u64>,
         time: Nanos,
     },
-    /// Whether the origin has the consumer of nats-server after all. An older gnatsd denies that to
-    /// each update with `sourcing`. Without that, it objects that the consumer is durable.
-    Consumer,
     /// The next [sample](super::samples) of a search.
     Sample(Search),
     /// A reset of the durable consumer to this sequence. Permissions may leave it unanswered.
@@ -131,15 +128,9 @@ impl SourceReader {
 
     /// Returns the subject and the body of a question. `token` is a random name.
     pub(super) fn question(&self, inquiry: Inquiry, token: &str) -> (String, String) {
-        let name = if inquiry == Inquiry::Consumer {
-            self.consumer.name()
-        } else {
-            token
-        };
-        let (subject, mut config) = self.spec.plain_request(name, token);
+        let (subject, mut config) = self.spec.plain_request(token, token);
         let api = self.spec.api();
         let stream = &self.spec.source().name;
-        let mut body = json!({ "stream_name": stream });
         match inquiry {
             Inquiry::State => return (subjects::stream_info(api, stream), String::new()),
             Inquiry::Rewind(sequence) => {
@@ -156,14 +147,13 @@ impl SourceReader {
                 config.deliver_policy = DeliverPolicy::ByStartTime;
                 config.opt_start_time = Some(Time(time));
             }
-            Inquiry::Consumer => body["action"] = json!("update"),
         }
         if matches!(inquiry, Inquiry::Sample(_) | Inquiry::Span { .. }) {
             config.inactive_threshold = self
                 .short_lifetime(inquiry)
                 .unwrap_or(self.origin.lifetime());
         }
-        body["config"] = json!(config);
+        let body = json!({ "stream_name": stream, "config": config });
         (subject, body.to_string())
     }
 
