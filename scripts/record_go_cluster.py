@@ -10,6 +10,7 @@ With "lagging", n0 is killed before the last changes of buckets and rings, and t
 With "queues", all members stop cleanly, and have chains of work queues and consumers without a state.
 With "drained", work queues still have jobs when the streams that copy them are empty. n0 misses the end.
 With "started", a restart would let streams copy finished jobs again: from an opt_start_seq on, or after an old job.
+With "memory", streams are in memory. n0 misses deletions, and the others are killed afterwards.
 With "encrypted", the history is the first one, and the files have the key "recorded".
 """
 
@@ -310,14 +311,39 @@ def started_history(servers: list[Server]) -> dict[str, Any]:
     return {}
 
 
+def memory_history(servers: list[Server]) -> dict[str, Any]:
+    server = servers[2]
+    define(server, "CREATE", "RENEWED")
+    define(server, "CREATE", "SINGLE", storage="memory", num_replicas=1)
+    for name in ["SPREAD", "DELETED"]:
+        define(server, "CREATE", name, storage="memory")
+    define(server, "CREATE", "COPY", subjects=[], sources=[{"name": "SPREAD"}])
+    add_consumer(server, "SPREAD", "deleted")
+    for name in ["SINGLE", "SPREAD"]:
+        add_consumer(server, name, "worker")
+        publish(server, name, 2)
+        work(server, f"{name}.worker", True, True)
+    api(server, "STREAM.INFO.COPY", until=lambda it: it.get("state", {}).get("messages") == 2)
+    expected = {"SINGLE": describe(server, "SINGLE")}
+    servers[0].stop()
+    for name in ["DELETED", "RENEWED"]:
+        api(server, f"STREAM.DELETE.{name}", until=lambda it: it.get("error", {}).get("err_code") == 10059)
+    api(server, "CONSUMER.DELETE.SPREAD.deleted")
+    define(server, "CREATE", "RENEWED", storage="memory", num_replicas=1, placement={"tags": ["n2"]})
+    add_consumer(server, "RENEWED", "worker")
+    return expected
+
+
 HISTORIES = {
     "": differing_history, "killed": killed_history, "lagging": lagging_history, "mixed": mixed_history,
     "queues": queues_history, "drained": drained_history, "started": started_history, "encrypted": differing_history,
+    "memory": memory_history,
 }
 
 
 def main(program: str, archive: str, mode: str = "") -> None:
     settings = "jetstream { key: recorded }" if mode == "encrypted" else ""
+    is_killed = mode in ("killed", "lagging", "mixed", "memory")
     with tempfile.TemporaryDirectory() as folder, cluster([program], folder, settings) as servers:
         expected = HISTORIES[mode](servers)
         time.sleep(2)
@@ -325,7 +351,7 @@ def main(program: str, archive: str, mode: str = "") -> None:
         expected |= {name: describe(servers[2], name) for name in names if name not in expected}
         pathlib.Path(folder, "expected.json").write_text(json.dumps(expected))
         for server in servers:
-            server.process.send_signal(signal.SIGKILL if mode in ("killed", "lagging", "mixed") else signal.SIGTERM)
+            server.process.send_signal(signal.SIGKILL if is_killed else signal.SIGTERM)
             server.process.wait()
         subprocess.run(["tar", "-czf", archive, "-C", folder, "expected.json", "n0", "n1", "n2"], check=True)
 

@@ -133,17 +133,13 @@ fn expect_doubt(server: &Server, name: &str, reason: &str) {
     }
 }
 
-/// Sets `opt_start_seq` for the source of the imported stream `EMPTIED`. Checks that the source
-/// fetches the one skipped message from there, and repeats no later one.
-fn fetch_skipped_job(server: &Server, client: &mut RawClient) {
-    let mut config = server.wait_stream("EMPTIED", |_| true)["config"].take();
-    config["sources"][0]["opt_start_seq"] = json!(10);
-    let answer = request(client, "$JS.API.STREAM.UPDATE.EMPTIED", &config.to_string());
-    assert!(answer["error"].is_null(), "{answer}");
-    assert_eq!(request(client, "SPREAD.0", "last")["seq"], 12);
-    server.wait_stream("EMPTIED", |it| it["state"]["last_seq"] == 13);
-    let copied = request(client, "$JS.API.STREAM.MSG.GET.EMPTIED", r#"{"seq":13}"#);
-    assert_eq!(copied["message"]["data"], "bGFzdA==");
+/// Waits until a stream has the sequence `last`, whose message must have this `data` in Base64.
+#[track_caller]
+fn expect_next(server: &Server, client: &mut RawClient, name: &str, last: u64, data: &str) {
+    server.wait_stream(name, |it| it["state"]["last_seq"].as_u64() >= Some(last));
+    let subject = format!("$JS.API.STREAM.MSG.GET.{name}");
+    let found = request(client, &subject, &json!({"seq": last}).to_string());
+    assert_eq!(found["message"]["data"], data, "{name}");
 }
 
 /// Starts the members with further settings in their blocks `jetstream`.
@@ -175,15 +171,9 @@ fn take_over(version: &str, keys: &[&str]) {
         );
     }
     assert_eq!(request(client, "SPREAD.0", "new")["seq"], 11);
-    all[1].wait_stream("EMPTIED", |it| it["state"]["last_seq"] != 10);
-    let copied = request(client, "$JS.API.STREAM.MSG.GET.EMPTIED", r#"{"seq":11}"#);
-    assert_eq!(
-        copied["message"]["data"], "bmV3",
-        "finished jobs do not return"
-    );
-    if version.starts_with("2.12") {
-        fetch_skipped_job(&all[1], client);
-    }
+    // Only 2.15 has stored the position of this source, so the ten finished jobs return otherwise.
+    let last = if version == "2.12.4" { 21 } else { 11 };
+    expect_next(&all[1], client, "EMPTIED", last, "bmV3");
     all[1].move_leader("DELETED", 1);
     assert_eq!(request(client, "DELETED.0", "")["seq"], 11);
 
@@ -449,13 +439,7 @@ fn raft_logs_complete_each_stream_but_one_with_a_torn_batch() {
     );
     all[0].wait_stream("PLACED", |_| true);
     assert_eq!(request(client, "PLACED.0", "next")["seq"], 4);
-    all[0].wait_stream("DRAINED", |it| it["state"]["messages"] != 0);
-    let next = request(client, "$JS.API.STREAM.MSG.GET.DRAINED", r#"{"seq":4}"#);
-    assert_eq!(next["message"]["data"], "bmV4dA==");
-    assert!(
-        !all.iter()
-            .any(|it| it.log().contains("skips the sequences"))
-    );
+    expect_next(&all[0], client, "DRAINED", 4, "bmV4dA==");
 }
 
 #[test]
@@ -615,42 +599,67 @@ fn queues_hand_out_each_job_once_and_keep_their_backlogs() {
         let info = request(client, "$JS.API.CONSUMER.INFO.BACKLOG.memory", "");
         assert_eq!(info["num_pending"], 5);
         assert_eq!(request(client, "SOURCED.0", "next")["seq"], 6);
-        all[0].wait_stream("DRAINED", |it| it["state"]["messages"] != 0);
-        let next = request(client, "$JS.API.STREAM.MSG.GET.DRAINED", r#"{"seq":3}"#);
-        assert_eq!(next["message"]["data"], "bmV4dA==");
+        expect_next(&all[0], client, "DRAINED", 3, "bmV4dA==");
     }
 }
 
 #[test]
-fn drained_source_repeats_no_job_that_its_queue_still_has() {
-    let (members, expected) = volumes_of("2.12.4-drained");
+fn drained_source_warns_and_stores_the_jobs_again_that_its_queue_still_has() {
+    let (members, _) = volumes_of("2.12.4-drained");
     let all = members.start();
-    for name in ["FINISHED", "HELD", "ORPHANED"] {
-        let copy = format!("FROM_{name}");
-        expect_stream(&all[0], &copy, &expected);
-        expect_messages(&all[0], name, &expected);
+    for (name, last) in [("FINISHED", 3), ("HELD", 5), ("ORPHANED", 5)] {
+        all[0].wait_stream(name, |_| true);
         let client = &mut login(&all[0], "");
         assert_eq!(request(client, &format!("{name}.0"), "next")["seq"], 6);
-        all[0].wait_stream(&copy, |it| it["state"]["messages"] != 0);
-        let subject = format!("$JS.API.STREAM.MSG.GET.{copy}");
-        let next = request(client, &subject, r#"{"seq":3}"#);
-        assert_eq!(next["message"]["data"], "bmV4dA==");
+        expect_next(&all[0], client, &format!("FROM_{name}"), last, "bmV4dA==");
+    }
+    let warning = r#"the last copies from the source "HELD"#;
+    assert!(all.iter().any(|it| it.log().contains(warning)));
+}
+
+#[test]
+fn streams_in_memory_start_empty_with_their_configuration_and_consumers() {
+    let (members, expected) = volumes_of("2.12.4-memory");
+    let mut all = members.start();
+    let warning = r#"SPREAD": it was in memory, and starts empty"#;
+    assert!(all.iter().any(|it| it.log().contains(warning)));
+    for name in ["SPREAD", "SINGLE", "RENEWED"] {
+        let info = all[0].wait_stream(name, |it| it["state"]["consumer_count"] == 1);
+        for field in ["storage", "num_replicas", "subjects", "placement"] {
+            assert_eq!(
+                info["config"][field],
+                expected[name]["info"]["config"][field]
+            );
+        }
+        if name != "SPREAD" {
+            assert_eq!(
+                info["cluster"]["leader"],
+                expected[name]["info"]["cluster"]["leader"]
+            );
+        }
+        let client = &mut login(&all[0], "");
+        assert_eq!(request(client, &format!("{name}.0"), "7")["seq"], 1);
+        let pull = format!("$JS.API.CONSUMER.MSG.NEXT.{name}.worker");
+        assert_eq!(request(client, &pull, ""), 7);
     }
     let client = &mut login(&all[0], "");
-    let worker = request(client, "$JS.API.CONSUMER.INFO.HELD.worker", "");
-    assert_eq!(worker["num_pending"], 3);
-    // `FINISHED` has only jobs that its source does not want.
-    for (warning, is_logged) in [
-        (r#"skips the sequences 1 to 4 of its source "HELD"#, true),
-        (r#"of its source "FINISHED"#, false),
-    ] {
-        assert_eq!(all.iter().any(|it| it.log().contains(warning)), is_logged);
+    expect_next(&all[0], client, "COPY", 3, "Nw==");
+    for call in ["STREAM.DELETE.SPREAD", "CONSUMER.DELETE.SINGLE.worker"] {
+        let answer = request(client, &format!("$JS.API.{call}"), "");
+        assert_eq!(answer["success"], true);
     }
+    all.clear();
+    all = members.start();
+    all[0].wait_stream("RENEWED", |it| it["state"]["consumer_count"] == 1);
+    let state = &all[0].wait_stream("SINGLE", |_| true)["state"];
+    assert_eq!([&state["messages"], &state["consumer_count"]], [0, 0]);
+    let names = request(&mut login(&all[0], ""), "$JS.API.STREAM.NAMES", "");
+    assert_eq!(names["streams"], json!(["COPY", "RENEWED", "SINGLE"]));
 }
 
 /// Only the leader of each queue has removed the five copied jobs.
 #[test]
-fn source_with_a_start_or_an_old_copy_repeats_no_job_that_the_import_brings_back() {
+fn source_with_a_start_or_an_old_copy_gets_the_jobs_that_the_import_brings_back() {
     let (members, expected) = volumes_of("2.10.29-started");
     let leader = expected["PARTIAL"]["info"]["cluster"]["leader"].as_str();
     let leader = leader.unwrap()[1..].parse().unwrap();
@@ -662,14 +671,11 @@ fn source_with_a_start_or_an_old_copy_repeats_no_job_that_the_import_brings_back
     let client = &mut login(&all[0], "");
     request(client, "$JS.API.STREAM.ACCEPT.ACCEPTED", "");
     request(client, "$JS.API.STREAM.ACCEPT.STUCK", "");
-    for name in ["ACCEPTED", "PARTIAL", "STUCK"] {
-        assert_eq!(all[0].wait_stream(name, |_| true)["state"]["messages"], 5);
+    for (name, last) in [("ACCEPTED", 11), ("PARTIAL", 11), ("STUCK", 10)] {
+        all[0].wait_stream(name, |_| true);
         let answer = request(client, &format!("{name}.0"), "next");
         assert_eq!(answer["seq"], 6, "{answer}");
-        all[0].wait_stream(&format!("FROM_{name}"), |it| it["state"]["last_seq"] != 5);
-        let subject = format!("$JS.API.STREAM.MSG.GET.FROM_{name}");
-        let next = request(client, &subject, r#"{"seq":6}"#);
-        assert_eq!(next["message"]["data"], "bmV4dA==", "{name}");
+        expect_next(&all[0], client, &format!("FROM_{name}"), last, "bmV4dA==");
     }
 }
 

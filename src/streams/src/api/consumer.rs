@@ -29,9 +29,6 @@ const END_KEY: &str = "_nats.copy.end";
 /// Key in the metadata of a request whose start can be behind the copies.
 const STALE_KEY: &str = "_nats.copy.stale";
 
-/// Key in the metadata of a request for the time before which a source can have further copies.
-const DOUBT_KEY: &str = "_nats.copy.doubt";
-
 /// Key in the metadata of an answer for the history of an origin.
 const HISTORY_KEY: &str = "_nats.origin.epochs";
 
@@ -347,16 +344,6 @@ impl ConsumerConfig {
     /// Returns whether [`set_start_stale`](Self::set_start_stale) was called.
     pub(crate) fn is_start_stale(&self) -> bool {
         self.metadata.contains_key(STALE_KEY)
-    }
-
-    /// Says that nats-server may have copied messages after the start that are older than `end`.
-    pub(crate) fn set_doubt_end(&mut self, end: Nanos) {
-        self.metadata.insert(DOUBT_KEY.into(), end.to_string());
-    }
-
-    /// Removes the argument of [`set_doubt_end`](Self::set_doubt_end), and returns it.
-    pub(crate) fn take_doubt_end(&mut self) -> Option<Nanos> {
-        self.metadata.remove(DOUBT_KEY)?.parse().ok()
     }
 
     /// Adds the history of an origin to its answer, and when it was `created` or last restored.

@@ -139,7 +139,6 @@ mod tests {
             }],
         });
         config.set_start_stale();
-        config.set_doubt_end(12);
         config.set_origin_history(&Epochs(vec![(13, 0), (14, 15)]), 16);
         config.set_copy_place("place".to_owned(), true);
         config.set_copy_entry(17, "COPY");
@@ -150,7 +149,6 @@ mod tests {
             "_nats.copy.epochs": "4:5 6:7",
             "_nats.copy.end": r#"{"sequence":11,"spans":[{"end":9,"last":10,"start":8}]}"#,
             "_nats.copy.stale": "true",
-            "_nats.copy.doubt": "12",
             "_nats.origin.epochs": "13:0 14:15",
             "_nats.origin.created": "14",
             "_nats.origin.base": "16",
@@ -178,10 +176,6 @@ mod tests {
             (
                 ApiError::origin_changed(1, "2:3"),
                 "the origin has changed, so the copy must go on after 1 in the epochs 2:3",
-            ),
-            (
-                ApiError::jobs_in_doubt(1),
-                "the origin may have finished its jobs up to 1",
             ),
         ] {
             assert_eq!(error.description, released);

@@ -56,11 +56,6 @@ impl ApiError {
         self.number_after(&Self::origin_rolled_back(""))
     }
 
-    /// Returns the argument of [`jobs_in_doubt`](Self::jobs_in_doubt).
-    pub(crate) fn last_doubted_job(&self) -> Option<u64> {
-        self.number_after(&Self::jobs_in_doubt(""))
-    }
-
     fn number_after(&self, start: &Self) -> Option<u64> {
         let number = self.description.strip_prefix(&*start.description)?;
         number.parse().ok()
@@ -277,7 +272,6 @@ constructors! {
     sequence_not_found(seq) = 400 10043 "sequence {} not found";
     origin_rolled_back(kept) = 500 10029 "the origin has lost copied messages, and uses their sequences again after {}";
     origin_changed(position, history) = 500 10029 "the origin has changed, so the copy must go on after {} in the epochs {}";
-    jobs_in_doubt(last) = 500 10029 "the origin may have finished its jobs up to {}";
     source_setup_failed(reason) = 500 10045 "{}";
     identity_mismatch(identity) = 400 10225 "consumer's stream identity does not match: {}";
     stream_create(reason) = 500 10049 "{}";

@@ -65,7 +65,7 @@ impl CutKeys {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StartRule {
     Binding = 1,
-    /// The stream is imported without copies from this source, so the end of the origin decides.
+    /// Only a stored position has this number. It counts like no rule.
     Undecided = 2,
     Void = 3,
 }

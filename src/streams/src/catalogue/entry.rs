@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::{Storage, StreamConfig};
 use crate::files::{Directory, StreamDefinition};
 use crate::interface::{Member, Nanos};
-use crate::services::ForeignEntry;
+use crate::services::{Deposited, ForeignEntry};
 
 /// Where a stream is in its life. It never goes back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,6 +66,9 @@ pub(crate) struct Entry {
     /// Whether a stream of nats-server must reach a majority of its holders before it serves.
     #[serde(default)]
     pub(crate) is_importing: bool,
+    /// In the offer of an imported stream in memory, the consumers for its deposit.
+    #[serde(default, skip_serializing_if = "Deposited::is_empty")]
+    pub(crate) offered_consumers: Deposited,
 }
 
 /// A request for a restore, which the first holder answers.
@@ -107,6 +110,7 @@ impl Entry {
             barred: None,
             doubt: None,
             is_importing: false,
+            offered_consumers: Deposited::new(),
             restore: None,
             old_subjects: Vec::new(),
             stage,

@@ -4,10 +4,17 @@ use std::io;
 
 use super::entry::{Entry, Stage};
 use super::messages::Consent;
-use crate::files::{self, CATALOGUE_ACCOUNT, Directory, Trust};
+use crate::api::Storage;
+use crate::files::{
+    self, CATALOGUE_ACCOUNT, ConsumerDefinition, Directory, StreamDefinition, Trust,
+};
 use crate::go_format::GoStream;
 use crate::go_format::{GoStore, Takings};
 use crate::interface::{Disk, LACKS_KEY, Member};
+
+/// A directory with the definition of its stream, and with the consumers of an imported stream in
+/// memory.
+type Defined = (Directory, StreamDefinition, Vec<ConsumerDefinition>);
 
 /// The directories of a member. None is loaded before the catalogue assigns it.
 #[derive(Default)]
@@ -17,7 +24,7 @@ pub(crate) struct Inventory {
     /// The streams and replicas.
     pub(crate) directories: Vec<Directory>,
     /// The directories whose journals are readable, each with the definition of its stream.
-    defined: Vec<(Directory, files::StreamDefinition)>,
+    defined: Vec<Defined>,
     /// The rescue that a crash has interrupted.
     pub(crate) consent: Option<Consent>,
     /// Whether a stop record of this member may be in the catalogue.
@@ -70,10 +77,10 @@ impl Inventory {
         let defined = directories
             .iter()
             .filter_map(|it| {
-                Some((
-                    it.clone(),
-                    files::open(disk, it, Trust::AsTheyAre).ok()?.definition,
-                ))
+                let found = files::open(disk, it, Trust::AsTheyAre).ok()?;
+                let is_in_memory = found.definition.config.storage == Storage::Memory;
+                let consumers = (is_in_memory && !it.is_replica()).then_some(found.consumers);
+                Some((it.clone(), found.definition, consumers.unwrap_or_default()))
             })
             .collect();
         Ok(Self {
@@ -90,7 +97,7 @@ impl Inventory {
     /// Returns the entries with which a catalogue would adopt the streams. A flag marks those that
     /// no catalogue has had yet.
     pub(crate) fn take_offers(&mut self, member: &Member) -> Vec<(bool, Entry)> {
-        let offer = |(directory, definition): (Directory, files::StreamDefinition)| {
+        let offer = |(directory, definition, consumers): Defined| {
             let is_new = definition.revision.is_none();
             let mut entry = Entry::new(
                 directory.id(),
@@ -98,6 +105,10 @@ impl Inventory {
                 Stage::Live,
                 vec![member.clone()],
             );
+            for it in consumers {
+                let json = String::from_utf8_lossy(&it.encode()).into();
+                entry.offered_consumers.insert(it.config.name.into(), json);
+            }
             entry.has_group = directory.is_replica();
             entry.is_moving = entry.has_group;
             if let Some(import) = self

@@ -96,8 +96,6 @@ pub(crate) struct Contents {
     rollbacks: Rollbacks,
     /// See [`StreamDefinition::revision`].
     revision: Option<u64>,
-    /// See [`StreamDefinition::last_doubted_job`].
-    last_doubted_job: Option<u64>,
     config: Rc<StreamConfig>,
     limits: Limits,
     store: Store,
@@ -137,7 +135,6 @@ impl Contents {
             created: definition.created,
             is_restored: definition.is_restored,
             rollbacks: definition.rollbacks,
-            last_doubted_job: definition.last_doubted_job,
             revision: definition.revision,
             config: Rc::default(),
             limits: Limits::default(),
@@ -208,11 +205,6 @@ impl Contents {
 
     pub(crate) fn is_restored(&self) -> bool {
         self.is_restored
-    }
-
-    /// See [`StreamDefinition::last_doubted_job`].
-    pub(crate) fn last_doubted_job(&self) -> Option<u64> {
-        self.last_doubted_job
     }
 
     /// Returns all epochs of the stream.

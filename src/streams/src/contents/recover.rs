@@ -105,7 +105,6 @@ impl Contents {
         self.is_restored = definition.is_restored;
         self.rollbacks = definition.rollbacks;
         self.revision = definition.revision;
-        self.last_doubted_job = definition.last_doubted_job;
         self.set_config(definition.config);
         self.lifetimes.schedules = Schedules::resumed(journal.notes.next_runs.clone());
     }

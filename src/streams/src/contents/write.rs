@@ -44,8 +44,8 @@ impl Contents {
             is_restored: self.is_restored,
             rollbacks: self.rollbacks.clone(),
             revision: self.revision,
-            last_doubted_job: self.last_doubted_job,
             config: (*self.config).clone(),
+            ..StreamDefinition::default()
         }
     }
 

@@ -22,7 +22,7 @@ pub(crate) struct StreamDefinition {
     /// In a cluster, the revision of the stream's entry in the catalogue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
-    /// The sequence up to which the import of a work queue may have brought finished jobs back.
+    /// A sequence that stored definitions of imported work queues can have. It has no effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) last_doubted_job: Option<u64>,
 }

@@ -170,8 +170,11 @@ impl<'a> DryRun<'a> {
         }
         for (key, assignment) in assignments.iter().flat_map(|it| &it.streams) {
             let stream = GoStream::of_key(key);
-            if assignment.group.store == "memory" {
-                self.warn(&stream, "it is in memory, and will be lost");
+            if let Some(config) = assignment.config_in_memory() {
+                match config {
+                    Ok(_) => self.warn(&stream, "it is in memory, and will start empty"),
+                    Err(error) => self.refuse(&stream, "would be refused", error),
+                }
             } else if store.streams.iter().all(|it| it.key() != *key) {
                 self.tell(&stream, "is not on this volume. Check the other members");
             }

@@ -76,8 +76,6 @@ pub(super) struct Index {
     pub(super) messages: u64,
     pub(super) last_sequence: u64,
     pub(super) last_time: Nanos,
-    /// Whether the format shows such a version of nats-server.
-    pub(super) is_before_2_14: bool,
     /// Number and last hash of the last block.
     pub(super) end: LastBlock,
     /// First and last sequence of each block, by its number.
@@ -117,7 +115,6 @@ impl Index {
             messages,
             last_sequence,
             last_time: signed(last_time),
-            is_before_2_14: version < 4,
             is_complete: true,
             ..Self::default()
         };
@@ -163,7 +160,6 @@ impl Index {
     /// Adds a file `<number>.idx`, which nats-server wrote for each block up to 2.9.
     pub(super) fn read_part(&mut self, number: u64, file: &mut dyn Read) -> io::Result<()> {
         ensure(file.array()? == [22, 1], "unknown version")?;
-        self.is_before_2_14 = true;
         let [
             messages,
             _bytes,

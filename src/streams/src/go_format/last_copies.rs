@@ -1,9 +1,8 @@
 //! The positions of sources in a store of nats-server 2.12 or older, which has them only in the
 //! headers of the copies.
 //!
-//! If all copies from a source are removed, such a server goes on with the first message that is
-//! newer than its last one. An imported source does the same. Beyond that, it skips only jobs that
-//! the import of their queue may have brought back.
+//! If the last copies from a source are removed, its position is unknown. It then goes on after the
+//! last copy that the blocks have, so that it can repeat messages, but skips none.
 
 use std::collections::BTreeMap;
 use std::iter::zip;
@@ -11,9 +10,7 @@ use std::iter::zip;
 use super::content::Content;
 use super::index::StoredSource;
 use crate::api::source_keys::{CutKeys, StartRule, readings, source_key};
-use crate::api::{
-    PublishHeaders, Source, StoredPosition, StreamConfig, SubjectTransform, Time, covers,
-};
+use crate::api::{PublishHeaders, Source, StoredPosition, StreamConfig, SubjectTransform, Time};
 use crate::format::{NUMBER_MAX, Record};
 use crate::interface::Nanos;
 
@@ -189,35 +186,18 @@ impl<'a> LastCopies<'a> {
     }
 
     /// Notes whether the start of the source `key` still applies. Returns its position.
-    fn judge_start(
-        &self,
-        source: &Source,
-        key: &str,
-        moves_starts: bool,
-        content: &mut Content,
-    ) -> u64 {
+    fn judge_start(&self, source: &Source, key: &str, content: &mut Content) -> u64 {
         let last = &self.found[key];
-        let rule = |it: StartRule| {
-            StoredPosition {
-                start_rule: Some(it as u64),
-                ..StoredPosition::default()
-            }
-            .entries(key)
-        };
         if last.position + 1 >= source.opt_start_seq {
             return last.position;
         } else if last.has_message {
-            // The start must not apply again when the source skips jobs, or goes back.
-            content.sources.extend(rule(StartRule::Void));
+            // The start must not apply again when the source goes back.
+            let void = StoredPosition {
+                start_rule: Some(StartRule::Void as u64),
+                ..StoredPosition::default()
+            };
+            content.sources.extend(void.entries(key));
             return last.position;
-        }
-        // The server of another domain decides by itself.
-        let is_remote = source
-            .external
-            .as_ref()
-            .is_some_and(|it| covers("$JS.*.API", &it.api));
-        if moves_starts && !is_remote {
-            content.sources.extend(rule(StartRule::Undecided));
         } else if last.position > 0 || self.unseen > 0 {
             content.warnings.push(format!(
                 "the source {key:?} copies nothing before its opt_start_seq {}. If its origin has \
@@ -229,12 +209,10 @@ impl<'a> LastCopies<'a> {
         0
     }
 
-    /// Adds the position and the origin of each source, and the doubts about later copies. An old
-    /// server `moves_starts` back to the end of their origins.
+    /// Adds the position and the origin of each source, and the doubts about later copies.
     pub(super) fn add_positions(
         mut self,
         stored: &BTreeMap<String, StoredSource>,
-        moves_starts: bool,
         content: &mut Content,
     ) {
         self.skip_to(content.last_sequence, content.last_time);
@@ -256,7 +234,7 @@ impl<'a> LastCopies<'a> {
                     .extend((last.sequence >= stored.end.max(1)).then_some((key, last.position)));
                 continue;
             }
-            let position = self.judge_start(source, &key, moves_starts, content);
+            let position = self.judge_start(source, &key, content);
             // After an edit, nats-server has gone on by time, and has repeated no earlier copy.
             let edited = self.edited[origin_name(&key)]
                 .max(self.rerouted[stream_name(&key)])
@@ -276,13 +254,12 @@ impl<'a> LastCopies<'a> {
                     ..StoredPosition::default()
                 };
                 content.sources.extend(doubt.entries(&key));
-                if !is_waived {
-                    content.warnings.push(format!(
-                        "all copies from the source {key:?} are removed, so it is not known which \
-                         messages before {} were copied. The source logs if it skips them",
-                        Time(end)
-                    ));
-                }
+                content.warnings.push(format!(
+                    "the last copies from the source {key:?} are removed, so its position is not \
+                     known. It can store messages after the sequence {} again that are older than {}",
+                    position.max(source.opt_start_seq.saturating_sub(1)),
+                    Time(end)
+                ));
             }
             content
                 .sources
@@ -327,7 +304,7 @@ mod tests {
                 content.copied.push(sequence..sequence + 1);
             }
         }
-        copies.add_positions(&BTreeMap::new(), true, &mut content);
+        copies.add_positions(&BTreeMap::new(), &mut content);
         content.sources.retain(|it| !it.0.ends_with("created"));
         content.sources.iter().map(|it| it.1).collect()
     }
@@ -383,10 +360,10 @@ mod tests {
     }
 
     #[test]
-    fn start_is_undecided_only_without_a_stored_copy() {
+    fn start_applies_unless_an_earlier_copy_is_stored() {
         let numbers = |records| numbers_of(json!([{"name": "O", "opt_start_seq": 70}]), records);
-        assert_eq!(numbers(&[]), [2, 0, 91]);
-        assert_eq!(numbers(&[(9, "O 40 > > a", true)]), [2]);
+        assert_eq!(numbers(&[]), [0, 91]);
+        assert_eq!(numbers(&[(9, "O 40 > > a", true)]), [0; 0]);
         assert_eq!(numbers(&[(9, "O 40 > > a", false)]), [3, 40]);
         assert_eq!(numbers(&[(9, "O 70 > > a", true)]), [70]);
     }

@@ -410,7 +410,7 @@ impl Survey {
         ends.finish(&mut content.consumers);
         content.unindexed = self.unindexed(config, changes);
         self.add_losses(&mut content, refused);
-        copies.add_positions(&self.sources, index.is_before_2_14, &mut content);
+        copies.add_positions(&self.sources, &mut content);
         if self.origin == Origin::Store {
             feeds::inherit_consumers(config, &mut content);
         }

@@ -402,6 +402,10 @@ impl Held {
                 self.is_unused = true;
                 return;
             }
+            // The catalogue now has all that the import of a stream in memory has written.
+            Some(directory) if entry.plain_directory().is_none() => {
+                return self.work(move |disk| directory.delete(disk).map(|()| None));
+            }
             // Without its files, the stream is offline until they return.
             Some(directory) => local.load(directory, Some(definition), loading.clone()),
             None => self.start_in_memory(depositor, local),

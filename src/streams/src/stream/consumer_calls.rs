@@ -303,10 +303,7 @@ impl ConsumerCalls<'_> {
             let (consumers, _, context) = self.parts();
             consumers.await_refused_copy(&context);
         }
-        let accepted = result?;
-        // A source asks again at once after this refusal, so no job is kept for it.
-        continuity::check_unknown_position(self.contents, config).await?;
-        Ok(accepted)
+        result
     }
 
     /// Checks that the limits and the retention policy allow a further consumer.

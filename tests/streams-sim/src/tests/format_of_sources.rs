@@ -91,14 +91,14 @@ const CASES: [Case; 10] = [
     Case {
         name: "undecided-start",
         stream: "S",
-        record: undecided_start,
+        record: || imported(50, &[(" moved", 2)]),
         go_on: add_message,
-        copies: "new",
+        copies: "",
     },
     Case {
         name: "void-start",
         stream: "S",
-        record: || connected(undecided_start()),
+        record: || connected(imported(50, &[("", 4), (" moved", 3)])),
         go_on: add_message,
         copies: "new",
     },
@@ -192,16 +192,17 @@ fn waived_doubt() -> Server {
 
 /// The source has skipped the messages in doubt, and an operator has then set a start among them.
 fn decided_doubt() -> Server {
-    let mut server = connected(with_doubt_and_start("limits", true, 0, |_, _| {}));
+    let mut server = connected(imported(0, &[("", 3), (" doubt", 3)]));
     server.restart();
     server.update(json!({"sources": sources(true, 2)}));
     server
 }
 
-/// An imported source has a start beyond the end of its origin.
-fn undecided_start() -> Server {
-    with_doubt_and_start("limits", true, 50, |_, positions| {
-        *positions = json!({format!("{KEY} moved"): 2});
+/// Returns a server with an imported source that has a `start`, and these stored `numbers`.
+fn imported(start: u64, numbers: &[(&str, u64)]) -> Server {
+    with_doubt_and_start("limits", true, start, |_, positions| {
+        let entries = numbers.iter().map(|it| (format!("{KEY}{}", it.0), it.1));
+        *positions = entries.collect();
     })
 }
 

@@ -48,7 +48,11 @@ pub(super) fn enrol(cluster: &Cluster, account: impl Fn(&str) -> Rc<Account>) {
             .iter()
             .filter(|it| catalogue.can_adopt(it, &account(&it.account)))
         {
-            proposals.put(Item::Stream(offer.clone()));
+            let mut entry = offer.clone();
+            for (name, definition) in std::mem::take(&mut entry.offered_consumers) {
+                proposals.put(Item::Consumer(entry.id, name, definition));
+            }
+            proposals.put(Item::Stream(entry));
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The *unknown position* of an imported source: nats-server may have copied messages beyond the
-//! stored one, and then removed them. These are the *uncertain* messages.
+//! stored one, and then removed them. These are the *uncertain* messages. The source stores them
+//! again, unless their origin has a durable consumer of nats-server that knows the position.
 
 use crate::interface::Nanos;
 
@@ -9,10 +10,11 @@ pub(super) enum UnknownPosition {
     /// The messages after `position` that are older than `end` may have been copied. The first copy
     /// ends this.
     Open { position: u64, end: Nanos },
-    /// Like [`Open`](Self::Open), but nats-server would fetch these messages again. So does the
-    /// source, except for the jobs that the import of a work queue may have brought back.
+    /// Like [`Open`](Self::Open), but the stream still has an older message. The source goes on
+    /// after `position` even with a consumer of nats-server.
     Waived { position: u64, end: Nanos },
-    /// The source has skipped the uncertain messages, which end with `last`.
+    /// The source has skipped the uncertain messages, which end with `last`. Only a stored position
+    /// has this state.
     Skipped { last: u64 },
     /// An operator has set a start, from which the source fetches the messages up to `last` after
     /// all. It has those after them up to `copied`.
@@ -50,25 +52,13 @@ impl UnknownPosition {
         })
     }
 
-    /// Returns the time before which the next messages of a source at this `sequence` are
-    /// uncertain.
-    pub(super) fn end(self, sequence: u64) -> Option<Nanos> {
-        match self {
-            Self::Open { position, end } | Self::Waived { position, end } => {
-                (position == sequence).then_some(end)
-            }
-            Self::Skipped { .. } | Self::Decided { .. } => None,
-        }
+    /// Returns whether a source at this `sequence` is still [`Open`](Self::Open).
+    pub(super) fn is_open_at(self, sequence: u64) -> bool {
+        matches!(self, Self::Open { position, .. } if position == sequence)
     }
 
     pub(super) fn is_waived(self) -> bool {
         matches!(self, Self::Waived { .. })
-    }
-
-    pub(super) fn waive(&mut self) {
-        if let Self::Open { position, end } = *self {
-            *self = Self::Waived { position, end };
-        }
     }
 
     /// Notes a new start of a source at this `sequence`. Returns whether it must go on from there.
@@ -119,7 +109,6 @@ mod tests {
         };
         assert!(!unknown.decide(4));
         assert!(unknown.decide(3));
-        assert_eq!(unknown.end(3), None);
         assert_eq!([1, 4].map(|it| unknown.position_after(it)), [Some(3), None]);
     }
 

@@ -9,8 +9,9 @@ use std::io::{self, BufReader};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::{ConsumerConfig, Time};
+use crate::api::{ConsumerConfig, StreamConfig, Time};
 use crate::format::LogPosition;
+use crate::go_format::import::go_stream::check_stored;
 use crate::go_format::input::invalid;
 use crate::go_format::raft::{DATA_BYTES_MAX, GoGroup, expand};
 use crate::go_format::s2::Decoder;
@@ -47,7 +48,7 @@ pub(in crate::go_format) struct Assignment {
     /// Random text that tells the stream from an earlier one with its name.
     pub(super) identity: String,
     pub(super) created: Nanos,
-    pub(in crate::go_format) group: Group,
+    pub(super) group: Group,
     pub(super) consumers: BTreeMap<String, AssignedConsumer>,
     /// The last entry that has changed its consumers, or else the snapshot.
     pub(super) consumers_changed_at: LogPosition,
@@ -61,6 +62,9 @@ pub(in crate::go_format) struct Assignment {
     pub(super) snapshot: Option<LogPosition>,
     /// Whether its metadata has [`LEVEL_KEY`].
     pub(super) has_level: bool,
+    /// The configuration of a stream in memory, which no other file has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) memory_config: Option<Value>,
 }
 
 /// One consumer of the cluster.
@@ -69,7 +73,7 @@ pub(in crate::go_format) struct Assignment {
 pub(super) struct AssignedConsumer {
     pub(super) name: String,
     pub(super) created: Time,
-    pub(in crate::go_format) group: Option<Group>,
+    pub(super) group: Option<Group>,
     /// The configuration.
     pub(super) consumer: Value,
     /// Its earlier filters, each set with the place of the entry that has replaced it.
@@ -79,11 +83,11 @@ pub(super) struct AssignedConsumer {
 /// The Raft group of a stream.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::go_format) struct Group {
+pub(super) struct Group {
     pub(super) name: String,
     pub(super) peers: Option<BTreeSet<String>>,
     /// `file` or `memory`.
-    pub(in crate::go_format) store: String,
+    pub(super) store: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) cluster: String,
 }
@@ -152,6 +156,15 @@ impl AssignedConsumer {
 }
 
 impl Assignment {
+    /// Returns the configuration of a stream in memory, with warnings about what it leaves out.
+    /// Returns `None` for a stream in files, and an error if the configuration is refused.
+    pub(in crate::go_format) fn config_in_memory(
+        &self,
+    ) -> Option<io::Result<(StreamConfig, Vec<&'static str>)>> {
+        let config = StreamConfig::deserialize(self.memory_config.as_ref()?).map_err(invalid);
+        Some(config.and_then(|mut it| check_stored(&mut it).map(|warnings| (it, warnings))))
+    }
+
     /// Returns whether the log of the stream deletes the messages that consumers have finished, as
     /// since nats-server 2.11. A client can copy the key to an older server, so all must have it.
     pub(super) fn logs_acknowledgements(&self) -> bool {
@@ -197,7 +210,7 @@ impl Assignments {
         let (place, data) = group.snapshot()?;
         if !data.is_empty() {
             let streams: Vec<_> = serde_json::from_slice(&expand(&data)?).map_err(invalid)?;
-            streams.into_iter().for_each(|it| all.put(place, it));
+            streams.into_iter().try_for_each(|it| all.put(place, it))?;
             for stream in all.streams.values_mut() {
                 stream.snapshot = Some(place);
                 stream.consumers_changed_at = place;
@@ -243,12 +256,13 @@ impl Assignments {
         )
     }
 
-    fn put(&mut self, place: LogPosition, item: Item<Config>) {
+    fn put(&mut self, place: LogPosition, item: Item<Value>) -> io::Result<()> {
+        let config = Config::deserialize(&item.stream).map_err(invalid)?;
         let stream = self
             .streams
-            .entry(item.client.key(&item.stream.name))
+            .entry(item.client.key(&config.name))
             .or_default();
-        let rules = item.stream.rules;
+        let rules = config.rules;
         if let Some(former) = stream.rules.as_ref().filter(|it| **it != rules) {
             let limit = former.max_msgs_per_subject;
             stream.has_raised_subject_limit |=
@@ -256,28 +270,32 @@ impl Assignments {
             stream.rules_changed_at = place;
         }
         stream.rules = Some(rules);
-        stream.has_level = item.stream.metadata.get(LEVEL_KEY).is_some();
+        stream.has_level = config.metadata.get(LEVEL_KEY).is_some();
         stream.identity = item.sync;
         stream.created = item.created.0;
         stream.group = item.group.unwrap_or_default();
+        stream.memory_config = (stream.group.store == "memory").then_some(item.stream);
         stream.consumers.extend(
             item.consumers
                 .into_iter()
                 .flatten()
                 .map(|it| (it.name.clone(), it)),
         );
+        Ok(())
     }
 
     fn apply(&mut self, place: LogPosition, kind: u8, data: &[u8]) -> io::Result<()> {
         let consumer: Item<String> = match kind {
             kind::ADD_STREAM | kind::UPDATE_STREAM | kind::REMOVE_STREAM => {
-                let item: Item<Config> = serde_json::from_slice(data)?;
-                let key = item.client.key(&item.stream.name);
+                let item: Item<Value> = serde_json::from_slice(data)?;
+                let key = item
+                    .client
+                    .key(item.stream["name"].as_str().unwrap_or_default());
                 if kind == kind::REMOVE_STREAM {
                     self.streams.remove(&key);
                     self.recently_removed.insert(key);
                 } else if kind == kind::ADD_STREAM || self.streams.contains_key(&key) {
-                    self.put(place, item);
+                    self.put(place, item)?;
                 }
                 return Ok(());
             }

@@ -121,7 +121,10 @@ fn add_positions(
 /// Passes the messages that remain to `sink`, and returns the rest of the stream.
 pub(super) fn read(site: Site, choice: &Choice, sink: Sink) -> io::Result<Content> {
     let Some(copy) = choice.copy else {
-        return Ok(Content::default());
+        return Ok(Content {
+            consumers: choice.consumers.clone(),
+            ..Content::default()
+        });
     };
     let Site { disk, volume, .. } = site;
     let config = &copy.definition.config;

@@ -40,6 +40,7 @@ use self::chosen::Site;
 use self::comparison::Comparison;
 use self::room::make_room;
 use self::volume::Volume;
+use crate::api::Storage;
 use crate::files::{self, Directory, Trust};
 use crate::format::LogPosition;
 use crate::go_format::build::build;
@@ -229,9 +230,6 @@ pub(crate) fn take_over(
         let place = format!("{} of {}", at + 1, wanted.len());
         import(site, directory, choice, &place)?;
     }
-    for key in volumes.assigned("memory") {
-        log::warn!("Import leaves out the stream {key:?}, which was in memory");
-    }
     write_final_records(disk, volume)?;
     takings.digest = volume.digest();
     files::rescue::write(disk, FILE, Some(&takings))
@@ -253,7 +251,12 @@ fn import(site: Site, directory: &Directory, choice: &Choice, place: &str) -> io
     let size = choice.copy.map_or(0, |it| it.plain_bytes >> 20);
     site.progress
         .begin(format!("copies {path:?} with {size} MiB ({place})"));
-    let content = build(site.disk, directory, &choice.definition, |sink| {
+    let mut definition = choice.definition.clone();
+    if definition.config.storage == Storage::Memory {
+        // This time shows its mirrors and sources that it uses its sequences again.
+        definition.created = site.now;
+    }
+    let content = build(site.disk, directory, &definition, |sink| {
         chosen::read(site, choice, sink)
     })
     .map_err(|error| io::Error::other(format!("it cannot copy {path:?}: {error}")))?;

@@ -143,7 +143,6 @@ fn lift_limits(choice: &mut Choice, includes_subjects: bool) {
             *limit = -1;
         }
     }
-    choice.doubt_all_jobs();
     choice.add_doubt(format!(
         "removed messages may have returned, so these limits are lifted until you set them \
          again: {}",

@@ -28,7 +28,7 @@ fn is_created_anew(info: &Value, position: &SourcePosition) -> bool {
         }
 }
 
-/// Returns whether an answer to [`Inquiry::Retention`] comes from a work queue.
+/// Returns whether an answer to [`Inquiry::Contact`] comes from a work queue.
 fn tells_work_queue(answer: &Value) -> bool {
     answer["error"]["err_code"] == ApiError::PULL_WITHOUT_ACK.err_code
 }
@@ -49,18 +49,6 @@ impl SourceCalls<'_> {
         self.follow_answer(&answer, nats_field(message.headers, "Stream-Identity"));
     }
 
-    /// Notes whether the origin is a work queue, and sends the reader's next inquiry, if any.
-    fn follow_retention(&mut self, is_work_queue: bool) {
-        let account = self.account;
-        let (reader, position, committer) = self.parts();
-        reader.note_retention(is_work_queue, account);
-        match reader.inquiry() {
-            Some(Inquiry::Retention) => reader.begin_dating(position, account, committer.gate()),
-            Some(Inquiry::Successor) => self.ask_for_span(0, None),
-            _ => {}
-        }
-    }
-
     /// Passes an answer to the handler of the reader's open request. `identity` is its header
     /// `Nats-Stream-Identity`.
     fn follow_answer(&mut self, answer: &Value, identity: Option<&[u8]>) {
@@ -74,19 +62,20 @@ impl SourceCalls<'_> {
         match (reader.inquiry(), answer.get("config")) {
             (Some(Inquiry::State), _) if is_created_anew(answer, position) => {
                 position.limit_time(Time::deserialize(&answer["created"]).unwrap_or_default().0);
-                self.handle_new_origin()
+                // The spans are needed if it gets its old messages back.
+                self.handle_place(0, None)
             }
             (Some(Inquiry::State), _) => reader.note_state(answer, position, account),
             (Some(Inquiry::Sample(_)), _) if answer.is_object() => {
-                let place =
-                    reader.note_sample_created(answer, named, position, account, committer.gate());
+                let place = reader.note_sample_created(answer, position, account, committer.gate());
                 place.into_iter().for_each(|it| self.end_search(it));
             }
             (Some(Inquiry::Rewind(_)), _) => reader.stop(account),
-            (Some(Inquiry::Retention | Inquiry::Contact | Inquiry::Successor), _)
-                if tells_retention =>
-            {
-                self.follow_retention(is_work_queue);
+            (Some(inquiry @ (Inquiry::Contact | Inquiry::Successor)), _) if tells_retention => {
+                reader.note_retention(is_work_queue, account);
+                if inquiry == Inquiry::Successor {
+                    self.ask_for_span(0, None);
+                }
             }
             (None, None) if is_missing && position.inherited_consumer().is_some() => {
                 position.forget_go_consumer();

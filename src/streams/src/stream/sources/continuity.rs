@@ -17,7 +17,6 @@ use crate::interface::Nanos;
 use crate::services::Account;
 use crate::store::Fault;
 use crate::stream::failure::{Failure, refuse_if};
-use crate::subjects::Filter;
 
 /// Time after a rollback within which the copies in nats-server have tried to return.
 const RETURN_WITHIN: Nanos = 300 * SECOND;
@@ -84,25 +83,6 @@ pub(crate) async fn check_named(
     }
     let accepted = check_identity(account, contents, &mut ConsumerConfig::default(), b"").await?;
     Ok(accepted.identity)
-}
-
-/// Refuses an imported source that could get finished jobs again, and tells it where these end.
-pub(crate) async fn check_unknown_position(
-    contents: &mut Contents,
-    config: &mut ConsumerConfig,
-) -> Result<(), Failure> {
-    let Some((time, job)) = config.take_doubt_end().zip(contents.last_doubted_job()) else {
-        return Ok(());
-    };
-    let search = contents.search();
-    let last = job.min(search.sequence_at(time).await? - 1);
-    let start = match config.opt_start_time {
-        Some(time) => search.sequence_at(time.0).await?,
-        None => config.opt_start_seq,
-    };
-    let first = search.next(start, &Filter::new(config.filters())).await?;
-    let repeats = first.is_some_and(|it| it.sequence <= last);
-    Ok(refuse_if(repeats, ApiError::jobs_in_doubt(last))?)
 }
 
 fn position(config: &ConsumerConfig) -> u64 {

@@ -13,14 +13,13 @@
 //! | `verdict.rs`, `copying.rs` | whether a delivery is stored, and storing it |
 //! | `rollback.rs`, `search.rs`, `trial.rs` | following an origin that uses sequences again |
 //! | `refetched.rs`, `recent.rs`, `prints.rs` | recognizing repeats by their content |
-//! | `resets.rs`, `dating.rs` | the floor of a durable consumer, and a position after an import |
+//! | `resets.rs` | the floor of a durable consumer |
 //! | `continuity.rs`, `lost_end.rs` | the side of the origin |
 
 mod answers;
 mod calls;
 pub(super) mod continuity;
 mod copying;
-mod dating;
 mod delivery;
 mod lost_end;
 mod prints;

@@ -7,7 +7,6 @@ use super::calls::SourceCalls;
 use super::reader::Inquiry;
 use crate::api::ApiError;
 use crate::contents::Origin;
-use crate::format::SEQUENCE_MAX;
 use crate::links::protocol::Message;
 
 impl SourceCalls<'_> {
@@ -32,12 +31,6 @@ impl SourceCalls<'_> {
         let is_mirror = self.reader.spec().is_mirror();
         let position = self.position();
         let before = position.sequence;
-        if let Some(last) = error.as_ref().and_then(ApiError::last_doubted_job)
-            && last <= SEQUENCE_MAX / 2
-            && position.waived_until().is_some()
-        {
-            return self.skip_unknown(last, last, None);
-        }
         let is_following = match (changed, &error) {
             (Some((kept, history)), _)
                 if kept < before && history.present() == position.origin().epoch() =>
@@ -94,15 +87,6 @@ impl SourceCalls<'_> {
         self.go_on(before);
     }
 
-    /// Handles an origin whose state shows that it is created anew.
-    pub(super) fn handle_new_origin(&mut self) {
-        if self.position().unknown_until().is_some() {
-            return self.handle_refusal(Some(ApiError::ORIGIN_CREATED_ANEW));
-        }
-        // The spans are needed if it gets its old messages back.
-        self.handle_place(0, None);
-    }
-
     /// Asks the successor of an origin where the span with this `number` ends, or with that answer
     /// as `end` where it starts.
     pub(super) fn ask_for_span(&mut self, number: usize, end: Option<u64>) {
@@ -153,9 +137,7 @@ impl SourceCalls<'_> {
 
     /// Resumes copying after `place`, the last sequence that a search has found in both streams.
     pub(super) fn end_search(&mut self, place: u64) {
-        if self.position().needs_import_search() {
-            return self.handle_dating(place);
-        } else if place < self.reading_parts().1.sequence {
+        if place < self.reading_parts().1.sequence {
             self.handle_loss(place);
             // A mirror whose trial has failed before has stopped with an error.
             if self.reader.spec().is_mirror() && self.repeats.trial.is_none() {
@@ -171,9 +153,7 @@ impl SourceCalls<'_> {
         let account = self.account;
         let (reader, position, _) = self.parts();
         let before = position.sequence;
-        if position.unknown_until().is_some() {
-            return self.skip_unknown(place, place, named);
-        } else if place < before && reader.spec().is_mirror() {
+        if place < before && reader.spec().is_mirror() {
             let error = match place {
                 0 => ApiError::ORIGIN_CREATED_ANEW,
                 _ => ApiError::origin_rolled_back(place),

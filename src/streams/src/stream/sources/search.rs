@@ -4,12 +4,6 @@
 //! restored or created anew. The copy therefore takes *samples*: it asks for the first message from
 //! a sequence on, and judges it by its time. Usually the last copied message is the only one.
 //! Otherwise the search goes back in growing steps until it meets a copied message, and bisects.
-//!
-//! An imported source finds the end of its messages [that nats-server may have
-//! copied](super::dating) in the same way.
-
-use crate::format::SEQUENCE_MAX;
-use crate::interface::Nanos;
 
 /// Factor by which the steps grow.
 const GROWTH: u64 = 8;
@@ -18,8 +12,6 @@ const GROWTH: u64 = 8;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     Sequence(u64),
-    /// The first message that is not older than this time, as the origin believes.
-    Time(Nanos),
     /// The end of the origin.
     End,
 }
@@ -36,8 +28,6 @@ pub(super) struct Search {
     place: u64,
     /// Whether the origin is known to reach `place`.
     is_reached: bool,
-    /// See [`opening`](Self::opening).
-    opening: Option<Start>,
 }
 
 impl Search {
@@ -51,27 +41,7 @@ impl Search {
             last_met: 0,
             place: last,
             is_reached: false,
-            opening: None,
         })
-    }
-
-    /// Returns a search among all sequences after `low`.
-    pub(super) fn after(low: u64, opening: Option<Start>) -> Self {
-        Self {
-            low,
-            high: SEQUENCE_MAX,
-            step: 1,
-            last_met: 0,
-            place: SEQUENCE_MAX,
-            is_reached: false,
-            opening,
-        }
-    }
-
-    /// Returns the start of the *opening*, if that is the next sample. The opening is a first guess
-    /// at the place, which the further samples check.
-    pub(super) fn opening(self) -> Option<Start> {
-        self.opening
     }
 
     /// Returns the sequence up to which the origin has only copied messages, as far as is known.
@@ -90,21 +60,19 @@ impl Search {
 
     /// Returns where the next sample starts.
     pub(super) fn start(self) -> Start {
-        match self.opening {
-            Some(start) => start,
+        if !self.is_reached && self.high <= self.place {
             // Only the end tells a removed last message from one that never existed.
-            None if !self.is_reached && self.high <= self.place => Start::End,
-            None if self.last_met > 0 => Start::Sequence(self.low.midpoint(self.high)),
-            None => Start::Sequence(self.high.saturating_sub(self.step).max(self.low + 1)),
+            Start::End
+        } else if self.last_met > 0 {
+            Start::Sequence(self.low.midpoint(self.high))
+        } else {
+            Start::Sequence(self.high.saturating_sub(self.step).max(self.low + 1))
         }
     }
 
     /// Notes a sample, which the origin has started after the sequence `passed`. `first` has the
     /// sequence of its message, and whether the copy lacks that.
     pub(super) fn note(&mut self, passed: u64, first: Option<(u64, bool)>) {
-        if self.opening.take().is_some() {
-            return self.note_opening(passed, first);
-        }
         let Start::Sequence(start) = self.start() else {
             return self.note_end(passed);
         };
@@ -128,21 +96,6 @@ impl Search {
         }
     }
 
-    fn note_opening(&mut self, passed: u64, first: Option<(u64, bool)>) {
-        match first {
-            Some((sequence, false)) => {
-                self.low = self.low.max(sequence);
-                self.last_met = sequence;
-            }
-            Some((sequence, true)) => {
-                self.note_end(sequence.saturating_sub(1));
-                self.high = self.high.min(passed + 1);
-            }
-            // Only a message is evidence, because a replica can be empty during an election.
-            None => {}
-        }
-    }
-
     fn note_end(&mut self, last: u64) {
         self.place = self.place.min(last);
         self.high = self.high.min(self.place + 1);
@@ -156,31 +109,19 @@ mod tests {
 
     /// Searches an origin with the sequences from `first` to `last`, of which those after `kept`
     /// are new. Returns the place and the number of samples.
-    fn run(copied: u64, origin: [u64; 3], has: impl Fn(u64) -> bool) -> (u64, u32) {
+    fn run(copied: u64, [first, kept, last]: [u64; 3], has: impl Fn(u64) -> bool) -> (u64, u32) {
         let mut search = Search::new(0, copied).unwrap();
-        let samples = finish(&mut search, origin, has);
-        (search.place(), samples)
-    }
-
-    /// Takes all samples of a search, and returns their number.
-    fn finish(
-        search: &mut Search,
-        [first, kept, last]: [u64; 3],
-        has: impl Fn(u64) -> bool,
-    ) -> u32 {
         let mut samples = 0;
         while !search.is_over() {
             let start = match search.start() {
                 Start::Sequence(sequence) => sequence.clamp(first, last + 1),
-                // The tests give the answer of the origin in place of a time.
-                Start::Time(answer) => answer.cast_unsigned().max(first),
                 Start::End => last + 1,
             };
             let found = (start..=last).find(|it| has(*it));
             search.note(start - 1, found.map(|it| (it, it > kept)));
             samples += 1;
         }
-        samples
+        (search.place(), samples)
     }
 
     #[test]
@@ -198,48 +139,10 @@ mod tests {
     }
 
     #[test]
-    fn search_without_an_end_meets_the_last_old_message_of_each_small_origin() {
-        for last in 0..=9 {
-            for (first, kept) in (1..=last + 1).flat_map(|a| (0..=last).map(move |b| (a, b))) {
-                for (bits, low) in (0..1 << last).flat_map(|a| [0, 3].map(|b| (a, b))) {
-                    let has = |it: u64| it >= first && it > low && bits >> (it - 1) & 1 == 1;
-                    let mut search = Search::after(low, None);
-                    finish(&mut search, [first, kept, last], has);
-                    let new = (kept + 1..=last).find(|it| has(*it));
-                    assert_eq!(search.place(), new.map_or(last, |it| it - 1));
-                    assert_eq!(
-                        search.last_met(),
-                        (1..=kept).rfind(|it| has(*it)).unwrap_or(0)
-                    );
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn search_finds_the_place_after_any_opening() {
-        for (kept, bits) in (0..=8).flat_map(|a| (0..256).map(move |b| (a, b))) {
-            let has = |it: u64| bits >> (it - 1) & 1 == 1;
-            for opening in (0..=9).map(Start::Time).chain([Start::Sequence(1)]) {
-                let mut search = Search::after(0, Some(opening));
-                finish(&mut search, [1, kept, 8], has);
-                let mut all = (1..=8).filter(|it| has(*it));
-                assert!(all.all(|it| (it <= search.place()) == (it <= kept)));
-                assert_eq!(
-                    search.last_met(),
-                    (1..=kept).rfind(|it| has(*it)).unwrap_or(0)
-                );
-            }
-        }
-    }
-
-    #[test]
     fn samples_are_few() {
         let end = 1_000_000_000;
         assert_eq!(run(end, [1, end, end], |_| true), (end, 1));
         assert_eq!(run(end, [end + 1, end, end], |_| true), (end, 1));
         assert!(matches!(run(end, [1, 77, end], |_| true), (77, ..=42)));
-        let mut search = Search::after(0, Some(Start::Time(78)));
-        assert_eq!(finish(&mut search, [1, 77, end], |_| true), 2);
     }
 }

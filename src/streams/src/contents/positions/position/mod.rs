@@ -133,25 +133,6 @@ impl SourcePosition {
         }
     }
 
-    /// Returns whether the end of the origin must decide about the start. A consumer of nats-server
-    /// would have the position.
-    pub(crate) fn has_undecided_start(&self) -> bool {
-        self.start_rule == Some(StartRule::Undecided)
-            && self.sequence == 0
-            && self.inherited_consumer().is_none()
-    }
-
-    pub(crate) fn keep_start(&mut self) {
-        self.start_rule = Some(StartRule::Binding);
-    }
-
-    /// Replaces the start by an unknown position before the time `end`.
-    pub(crate) fn drop_start(&mut self, end: Nanos) {
-        self.start_rule = Some(StartRule::Void);
-        self.unknown = Some(UnknownPosition::Open { position: 0, end });
-        self.was_unknown = true;
-    }
-
     /// Returns the time of the last copied message in the origin, or 0 if it is unknown.
     pub(crate) fn exact_time(&self) -> Nanos {
         if self.is_time_exact { self.time } else { 0 }
@@ -437,33 +418,6 @@ impl SourcePosition {
         }
     }
 
-    /// Returns the time before which nats-server may have copied further messages before an import,
-    /// if the source must skip those.
-    #[inline]
-    pub(crate) fn unknown_until(&self) -> Option<Nanos> {
-        self.unknown
-            .filter(|it| !it.is_waived())?
-            .end(self.sequence)
-    }
-
-    /// Works like [`unknown_until`](Self::unknown_until) if the source may fetch those messages
-    /// again.
-    pub(crate) fn waived_until(&self) -> Option<Nanos> {
-        self.unknown.filter(|it| it.is_waived())?.end(self.sequence)
-    }
-
-    /// Lets the source fetch the uncertain messages, unless their origin refuses that.
-    pub(crate) fn waive_unknown(&mut self) {
-        self.unknown.iter_mut().for_each(UnknownPosition::waive);
-    }
-
-    /// Returns whether an imported source must take samples to find its position. It need not while
-    /// the origin may have the consumer of nats-server, which knows that position.
-    pub(crate) fn needs_import_search(&self) -> bool {
-        self.has_undecided_start()
-            || (self.unknown_until().is_some() && self.inherited_consumer().is_none())
-    }
-
     /// Returns whether an operator has set a start for the uncertain messages.
     pub(crate) fn is_decided(&self) -> bool {
         matches!(self.unknown, Some(UnknownPosition::Decided { .. }))
@@ -478,9 +432,10 @@ impl SourcePosition {
     /// Returns whether only the consumer of nats-server has the position of an imported source.
     /// The last copies are then removed, and a kill can have left an old position in the store.
     pub(crate) fn relies_on_go_consumer(&self) -> bool {
+        let is_open = self.unknown.is_some_and(|it| it.is_open_at(self.sequence));
         self.inherited_consumer()
             .is_some_and(|it| it != GoConsumer::Mirror)
-            && (self.unknown_until().is_some() || (self.seen_at() == 0 && !self.is_decided()))
+            && (is_open || (self.seen_at() == 0 && !self.is_decided()))
     }
 
     /// Notes that the origin has no consumer of nats-server.
@@ -492,15 +447,6 @@ impl SourcePosition {
     pub(crate) fn resolve_unknown(&mut self, copied: u64) {
         self.move_to(self.sequence.max(copied));
         self.unknown = None;
-    }
-
-    /// Skips the uncertain messages, and goes on after the sequence `place`.
-    pub(crate) fn skip_unknown(&mut self, place: u64) {
-        let end = self.unknown.and_then(|it| it.end(self.sequence));
-        self.advance(self.sequence.max(place), end.unwrap_or(0));
-        self.unknown = Some(UnknownPosition::Skipped {
-            last: self.sequence,
-        });
     }
 
     /// Returns whether a delivery needs no copy although an operator has set a start for an unknown

@@ -2,7 +2,6 @@
 
 use super::divergence::listed;
 use super::{Candidate, Choice};
-use crate::api::Retention;
 use crate::format::Runs;
 
 impl Candidate<'_> {
@@ -43,23 +42,5 @@ impl Choice<'_> {
                 listed(&copied)
             )
         }));
-    }
-
-    /// Notes that a work queue may have finished each imported job that one of its `copies` lacks.
-    pub(super) fn doubt_removed_jobs(&mut self, copies: &[Candidate]) {
-        let left_out = Runs::from_unordered([&self.removed[..], &self.finished].concat());
-        let imported = copies[0].copy.held.without(&left_out);
-        let ends = copies.iter().map(|it| it.copy.gaps_among(&imported).end());
-        self.doubt_jobs(ends.max().unwrap_or(0).saturating_sub(1));
-    }
-
-    /// Notes that a work queue may have finished any of its imported jobs.
-    pub(in crate::go_format) fn doubt_all_jobs(&mut self) {
-        self.doubt_jobs(self.copy.map_or(0, |it| it.sequence_max()));
-    }
-
-    fn doubt_jobs(&mut self, last: u64) {
-        let is_queue = self.definition.config.retention == Retention::WorkQueue;
-        self.definition.last_doubted_job = (is_queue && last > 0).then_some(last);
     }
 }

@@ -4,6 +4,7 @@
 mod consumers;
 mod copied;
 mod divergence;
+mod memory;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -159,7 +160,7 @@ impl<'a> Volumes<'a> {
     }
 
     /// Returns the keys of the streams whose group has this kind of `store`.
-    pub(super) fn assigned(&self, store: &str) -> impl Iterator<Item = &'a String> {
+    fn assigned(&self, store: &str) -> impl Iterator<Item = &'a String> {
         let cluster = self.cluster;
         self.last_known
             .into_iter()
@@ -168,15 +169,19 @@ impl<'a> Volumes<'a> {
             .map(|it| it.0)
     }
 
-    /// Decides about all streams in files. `domain` is that of the cluster.
+    /// Decides about all streams. `domain` is that of the cluster.
     pub(super) fn choose_all(&self, domain: &str) -> Vec<Choice<'a>> {
         let keys = BTreeSet::from_iter(
             self.all
                 .iter()
                 .flat_map(|it| it.1.copies.keys())
-                .chain(self.assigned("file")),
+                .chain(self.assigned("file"))
+                .chain(self.assigned("memory")),
         );
-        let mut choices = Vec::from_iter(keys.iter().map(|key| self.choose(key)));
+        let mut choices = Vec::from_iter(keys.iter().map(|key| {
+            self.choose_in_memory(key)
+                .unwrap_or_else(|| self.choose(key))
+        }));
         let in_memory = BTreeSet::from_iter(self.assigned("memory"));
         let is_lost = |[its_domain, account, name]: [&str; 3]| {
             its_domain == domain && in_memory.contains(&format!("{account}/{name}"))
@@ -233,7 +238,9 @@ impl<'a> Volumes<'a> {
             });
             (it.knows_group, votes, it.volume.place())
         }) else {
-            return self.without_copy(key);
+            let mut all = self.all.iter();
+            let error = all.find_map(|it| it.1.copies.get(key)?.as_ref().err());
+            return self.without_copy(key, error);
         };
         let mut definition = defining.copy.definition.clone();
         definition.created = assignment.map_or(definition.created, |it| it.created);
@@ -246,11 +253,6 @@ impl<'a> Volumes<'a> {
         let tail = tail.map(|it| it.1);
         let retention = definition.config.retention;
         let doubt = self.doubt_about_copies(key, &copies, all.len(), replicas);
-        // Before 2.11, only one replica removes a copied job. It can be missing, or can have been
-        // killed before it has written that.
-        let is_incomplete = copies.len() < replicas || copies.iter().any(|it| !it.copy.is_clean);
-        let lacks_removals = doubt.is_some()
-            || (is_incomplete && !assignment.is_some_and(|it| it.logs_acknowledgements()));
         let mut choice = Choice {
             key,
             definition,
@@ -272,10 +274,6 @@ impl<'a> Volumes<'a> {
         let logs = tail.into_iter().chain(majority_log(&copies, replicas));
         choice.removed = logs.flat_map(|it| it.removed.clone()).collect();
         choice.judge_copied(&copies);
-        match lacks_removals {
-            true => choice.doubt_all_jobs(),
-            false => choice.doubt_removed_jobs(&copies),
-        }
         choice.confirmed = tail.map_or(confirmed_index(&copies, replicas), |it| {
             it.extent.last.index
         });
@@ -322,11 +320,7 @@ impl<'a> Volumes<'a> {
     }
 
     /// Returns an empty stream that keeps the name, so that no client creates it unnoticed.
-    fn without_copy(&self, key: &'a str) -> Choice<'a> {
-        let error = self
-            .all
-            .iter()
-            .find_map(|it| it.1.copies.get(key)?.as_ref().err());
+    fn without_copy(&self, key: &'a str, error: Option<&String>) -> Choice<'a> {
         let GoStream { account, name } = GoStream::of_key(key);
         let mut config = StreamConfig {
             name,

@@ -526,27 +526,6 @@ fn job_that_an_intact_replica_lacks_is_left_out_if_it_is_copied_and_else_in_doub
 }
 
 #[test]
-fn queue_doubts_its_jobs_up_to_the_last_that_a_replica_may_have_removed() {
-    for (first, fate, retention, expected) in [
-        ("xxx", "stopped", Retention::WorkQueue, None),
-        ("x.x", "stopped", Retention::WorkQueue, Some(2)),
-        ("xxx", "killed", Retention::WorkQueue, Some(3)),
-        ("xxx", "lost", Retention::WorkQueue, Some(3)),
-        ("x.x", "lost", Retention::Limits, None),
-    ] {
-        let mut all = diverged([first, "xxx", "xxx"], |at, copy| {
-            copy.definition.config.retention = retention;
-            copy.is_clean = at > 0 || fate != "killed";
-        });
-        all.0[0].copies.retain(|_, _| fate != "lost");
-        assert_eq!(
-            with_comparison(all, |it| it.definition.last_doubted_job),
-            expected
-        );
-    }
-}
-
-#[test]
 fn consumer_without_a_state_gives_way_unless_it_was_in_memory_and_has_subjects_of_its_own() {
     for (filter, is_in_memory, policy, is_kept) in [
         ("b", false, "all", true),

@@ -198,11 +198,6 @@ impl SourceReader {
         if position.relies_on_go_consumer() {
             config.set_start_stale();
         }
-        if let Some(end) = position.waived_until()
-            && position.inherited_consumer().is_none()
-        {
-            config.set_doubt_end(end);
-        }
         config.set_copied_time(position.exact_time());
         if let Some(time) = position.origin().epoch() {
             config.set_origin_created(time);

@@ -26,10 +26,8 @@ pub(super) enum Confirmation {
 
 /// The last `STREAM.INFO` of an origin. Without one, all is 0 or `false`.
 #[derive(Default)]
-pub(in crate::stream::sources) struct State {
-    pub(in crate::stream::sources) first: u64,
-    pub(super) last: u64,
-    pub(super) is_in_files: bool,
+pub(super) struct State {
+    pub(super) first: u64,
     /// Whether it has replicas and consumers.
     pub(super) has_remote_workers: bool,
 }
@@ -53,8 +51,6 @@ pub(in crate::stream::sources) struct OriginFacts {
     is_work_queue: Option<bool>,
     state: State,
     lifetime_limit: LifetimeLimit,
-    /// Whether it has refused even the shortest lifetime of a sample.
-    refuses_least_lifetime: bool,
     /// Most time by which its clock is ahead.
     clock_lead: Nanos,
     /// Time that it has taken for its last answer.
@@ -100,7 +96,7 @@ impl OriginFacts {
         self.is_work_queue = Some(is_work_queue);
     }
 
-    pub(in crate::stream::sources) fn state(&self) -> &State {
+    pub(super) fn state(&self) -> &State {
         &self.state
     }
 
@@ -111,15 +107,9 @@ impl OriginFacts {
         }
         self.state = State {
             first: info["state"]["first_seq"].as_u64().unwrap_or(0),
-            last: info["state"]["last_seq"].as_u64().unwrap_or(0),
-            is_in_files: info["config"]["storage"] == "file",
             has_remote_workers: info["config"]["num_replicas"].as_u64() > Some(1)
                 && info["state"]["consumer_count"].as_u64() > Some(0),
         };
-    }
-
-    pub(super) fn forget_last_sequence(&mut self) {
-        self.state.last = 0;
     }
 
     /// Learns from the `info` of a work queue or its consumer whether the server is before 2.12.
@@ -176,18 +166,9 @@ impl OriginFacts {
         self.lifetime_limit == LifetimeLimit::Refused
     }
 
-    /// Notes the error with which the origin refuses a sample.
-    pub(super) fn note_refused_sample(&mut self, answer: &Value) {
-        self.refuses_least_lifetime |= refuses_lifetime(answer);
-    }
-
     /// Returns the shortest lifetime in which a sample can be read.
     pub(super) fn least_lifetime(&self) -> Nanos {
         SECOND + 2 * self.round_trip
-    }
-
-    pub(super) fn refuses_least_lifetime(&self) -> bool {
-        self.refuses_least_lifetime
     }
 
     /// Returns how long a consumer must last unread, or 0 for the default of the origin.

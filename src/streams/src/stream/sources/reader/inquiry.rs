@@ -15,23 +15,17 @@ use crate::interface::Nanos;
 use crate::services::Account;
 use crate::stream::sources::search::Search;
 
-/// Round trips in which a search bisects a billion messages, with two for each sample.
-const SEARCH_ROUND_TRIPS: Nanos = 64;
-
 /// The question of an inquiry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::stream::sources) enum Inquiry {
     /// The state of the origin. Without an identity to compare, it tells whether the origin is
     /// created anew. Permissions may leave it unanswered.
     State,
-    /// Whether the origin is a work queue. Each origin refuses a pull consumer with `direct`, but a
-    /// work queue objects first that it has no acknowledgements.
-    Retention,
-    /// Whether the origin can be reached. Only after that, silence is an answer to
-    /// [`State`](Self::State). It is asked like [`Retention`](Self::Retention), which no permission
-    /// denies. An unread consumer would make the work queue of a nats-server keep finished jobs.
+    /// Whether the origin can be reached, and whether it is a work queue. Only after that, silence
+    /// is an answer to [`State`](Self::State). It asks for a pull consumer with `direct`, which no
+    /// permission denies. Each origin refuses that, but a work queue with another error.
     Contact,
-    /// The [`Retention`](Self::Retention) of an origin with a new identity.
+    /// The [`Contact`](Self::Contact) with an origin that has a new identity.
     Successor,
     /// The last sequence before a `time`, which an unread consumer tells with its start. That time
     /// is the end of the copied span with this `number`, or its start once that `end` is known.
@@ -61,9 +55,6 @@ impl SourceReader {
             self.note_timeout();
             self.note_outage();
             last = None;
-        }
-        if position.needs_import_search() {
-            return Some(last.map_or(Inquiry::State, |_| Inquiry::Retention));
         }
         let search = self.due_search(position);
         self.comparison.expect_identity(position.origin());
@@ -138,7 +129,7 @@ impl SourceReader {
                 return (subject, json!({ "seq": sequence }).to_string());
             }
             Inquiry::Sample(search) => configure_sample(search, &mut config),
-            Inquiry::Contact | Inquiry::Retention | Inquiry::Successor => {
+            Inquiry::Contact | Inquiry::Successor => {
                 config.deliver_subject.clear();
                 config.flow_control = false;
                 config.idle_heartbeat = 0;
@@ -163,13 +154,9 @@ impl SourceReader {
         let origin = &self.origin;
         match inquiry {
             Inquiry::Sample(_) | Inquiry::Span { .. } if origin.is_work_queue() == Some(true) => {
-                (!origin.refuses_least_lifetime()).then_some(origin.least_lifetime())
+                Some(origin.least_lifetime())
             }
             _ if origin.has_refused_lifetime() => None,
-            // This sample holds the backlog of an interest stream until the search is over.
-            Inquiry::Sample(search) if search.opening().is_some() => {
-                Some(5 * SECOND + SEARCH_ROUND_TRIPS * origin.round_trip())
-            }
             _ if origin.round_trip() > SECOND => None,
             Inquiry::Sample(_) if self.comparison.identity().is_some() => {
                 Some(origin.least_lifetime())

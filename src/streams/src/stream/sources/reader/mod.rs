@@ -25,7 +25,7 @@
 //! | `phase.rs`, `request.rs` | the phases, and the data that only they need |
 //! | `spec.rs`, `facts.rs`, `backoff.rs` | configuration, facts from answers, and the timer |
 //! | `inquiry.rs` | `Asking`: which question comes next |
-//! | `samples.rs`, `dating.rs` | `Sampling` |
+//! | `samples.rs` | `Sampling` |
 //! | `consumer.rs` | the start of `Reading` with an own consumer |
 //! | `named.rs`, `reset.rs` | the start of `Reading` with a named consumer |
 //! | `deliveries.rs` | `Reading` and `Stalled` |
@@ -34,7 +34,6 @@
 mod acks;
 mod backoff;
 mod consumer;
-mod dating;
 mod deliveries;
 mod facts;
 mod inquiry;

@@ -201,7 +201,7 @@ impl SourceReader {
             }
             (None, Probe::Open(time)) if time + PROBE_INTERVAL <= runtime.now() => {
                 acks.probe = Probe::Overdue;
-                let (subject, body) = self.question(Inquiry::Retention, &runtime.random_name(12));
+                let (subject, body) = self.question(Inquiry::Contact, &runtime.random_name(12));
                 self.phase
                     .request()
                     .iter()

@@ -5,8 +5,6 @@ use super::acks::Acks;
 use super::request::{Request, answer_flow_control};
 use super::reset::Reset;
 use crate::commit::Gate;
-use crate::contents::Origin;
-use crate::interface::Nanos;
 use crate::services::Account;
 use crate::stream::sources::search::Search;
 
@@ -16,8 +14,8 @@ pub(super) enum Phase {
     Waiting { after: Option<Inquiry> },
     /// A question other than a sample is open.
     Asking(Request, Inquiry),
-    /// A sample is requested. The last field is there once the origin has created it.
-    Sampling(Request, Search, Option<Sample>),
+    /// A sample is requested. The number is the sequence after which it starts, once it exists.
+    Sampling(Request, Search, Option<u64>),
     /// Deliveries can overtake the answer, so this phase begins with the request for the consumer.
     Reading(Request, Flow),
     /// The stream has refused a copy. The reader waits for the next request of flow control, whose
@@ -143,16 +141,4 @@ impl Flow {
         };
         answer_flow_control(subject, self.consumer_sequence, last, gate);
     }
-}
-
-/// What an origin has answered to the request for a sample.
-pub(in crate::stream::sources) struct Sample {
-    /// Name of the consumer.
-    pub(super) name: String,
-    /// The sequence after which the sample starts.
-    pub(super) start: u64,
-    /// The identity of the origin, if a nats-server has told it.
-    pub(in crate::stream::sources) named: Option<Origin>,
-    /// The time of the origin, or 0.
-    pub(in crate::stream::sources) time: Nanos,
 }

@@ -2,16 +2,13 @@
 //!
 //! Each is a consumer for the headers of one message, which is never acknowledged.
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::facts::{drift, refuses_lifetime};
-use super::phase::{Phase, Sample};
+use super::phase::Phase;
 use super::request::ACK_WAIT;
 use super::{Inquiry, SourceReader};
-use crate::api::{
-    self, AckPolicy, ApiError, ConsumerConfig, DeliverPolicy, SECOND, Time, subjects,
-};
+use crate::api::{AckPolicy, ConsumerConfig, DeliverPolicy, SECOND, subjects};
 use crate::commit::Gate;
 use crate::contents::{Origin, SourcePosition};
 use crate::format::{SEQUENCE_MAX, TimedSequence};
@@ -19,7 +16,7 @@ use crate::interface::Nanos;
 use crate::links::protocol::{Message, nats_field};
 use crate::services::Account;
 use crate::stream::sources::search::{Search, Start};
-use crate::stream::sources::{start_of, time_of};
+use crate::stream::sources::start_of;
 
 /// Time within which a work queue deletes the consumers of a search, but no other unread one.
 const EXPIRY_WAIT: Nanos = 3 * SECOND;
@@ -91,10 +88,6 @@ impl Comparison {
 pub(super) fn configure_sample(search: Search, config: &mut ConsumerConfig) {
     match search.start() {
         Start::Sequence(sequence) => config.start_at(sequence),
-        Start::Time(time) => {
-            config.deliver_policy = DeliverPolicy::ByStartTime;
-            config.opt_start_time = Some(Time(time));
-        }
         Start::End => config.deliver_policy = DeliverPolicy::New,
     }
     config.ack_policy = AckPolicy::Explicit;
@@ -111,8 +104,7 @@ impl SourceReader {
     pub(super) fn due_search(&self, position: &SourcePosition) -> Option<Search> {
         let is_due = self.comparison.needs_search()
             && self.spec.is_external()
-            && position.needs_comparison()
-            && position.unknown_until().is_none();
+            && position.needs_comparison();
         let first = position.binding_start(self.spec.source().opt_start_seq);
         Search::new(first, position.sequence).filter(|_| is_due)
     }
@@ -126,46 +118,27 @@ impl SourceReader {
         }
     }
 
-    /// Returns the last sample of that search.
-    pub(in crate::stream::sources) fn sample(&self) -> Option<&Sample> {
-        match &self.phase {
-            Phase::Sampling(_, _, sample) => sample.as_ref(),
-            _ => None,
-        }
-    }
-
-    /// Handles the `info` of a sample, with which a nats-server may have `named` the origin.
-    /// Returns the [result](Search::place) of the search if that is over.
+    /// Handles the `info` of a sample. Returns the [result](Search::place) of the search if that is
+    /// over.
     pub(in crate::stream::sources) fn note_sample_created(
         &mut self,
         info: &Value,
-        named: Option<Origin>,
         position: &SourcePosition,
         account: &Account,
         gate: &mut Gate,
     ) -> Option<u64> {
         // In a cluster, several replicas can answer.
-        let Phase::Sampling(request, search, sample @ None) = &mut self.phase else {
+        let Phase::Sampling(request, search, passed @ None) = &mut self.phase else {
             return None;
         };
         if refuses_lifetime(info) && self.origin.is_work_queue() == Some(false) {
             self.retry(None, account);
             return None;
-        } else if !info["delivered"].is_object() && position.needs_import_search() {
-            self.origin.note_refused_sample(info);
-            self.note_refused(ApiError::deserialize(&info["error"]).ok(), account);
-            return None;
         } else if !info["delivered"].is_object() {
             // An origin that refuses samples may still accept the consumer.
             return Some(search.place());
         }
-        let name = info["name"].as_str().filter(|it| api::is_valid_name(it));
-        *sample = Some(Sample {
-            name: name.unwrap_or_default().to_owned(),
-            start: start_of(info),
-            named,
-            time: time_of(info).unwrap_or(0),
-        });
+        *passed = Some(start_of(info));
         if self.origin.is_work_queue() == Some(true) {
             self.origin.note_version_of_queue(info);
         }
@@ -211,32 +184,22 @@ impl SourceReader {
         gate: &mut Gate,
     ) -> Option<u64> {
         self.comparison.sample_repeats = 0;
-        let mut search = self.search()?;
-        let sample = self.sample()?;
-        let place = if !position.needs_import_search() {
-            self.compare_sample(&mut search, sample, first, position)
-        } else if self.contradicts_state(search, sample) {
-            // The next inquiry about the state may get no answer.
-            self.origin.forget_last_sequence();
-            self.retry(None, account);
+        let Phase::Sampling(_, mut search, Some(passed)) = self.phase else {
             return None;
-        } else {
-            self.release_jobs(&sample.name, account, gate);
-            self.date_sample(&mut search, sample, first, position)
         };
-        match (place, &mut self.phase) {
-            (Some(_), Phase::Sampling(_, ended, _)) => *ended = search,
-            _ => self.inquire(Inquiry::Sample(search), account, gate),
+        let place = self.compare_sample(&mut search, passed, first, position);
+        if place.is_none() {
+            self.inquire(Inquiry::Sample(search), account, gate);
         }
         place
     }
 
-    /// Compares the `first` message of a sample with the copies. Returns the result if the search
-    /// is over.
+    /// Compares the `first` message of a sample, which starts after the sequence `passed`, with the
+    /// copies. Returns the result if the search is over.
     fn compare_sample(
         &self,
         search: &mut Search,
-        sample: &Sample,
+        passed: u64,
         first: Option<TimedSequence>,
         position: &SourcePosition,
     ) -> Option<u64> {
@@ -244,7 +207,7 @@ impl SourceReader {
         let differs = search.place() < position.sequence;
         let margin = self.origin.clock_margin(position) - if differs { drift(position) } else { 0 };
         let first = first.map(|it| (it.sequence, position.lacks(it.sequence, it.time, margin)));
-        search.note(sample.start, first);
+        search.note(passed, first);
         let has_loss = search.place() < position.sequence;
         // A stream in memory refills from its start, which limits and filters can hide.
         let is_emptied = has_loss
@@ -259,16 +222,11 @@ impl SourceReader {
     /// Goes on to the request for a consumer.
     pub(in crate::stream::sources) fn end_search(&mut self, account: &Account) {
         self.comparison.skip_search();
-        self.outwait_inquiries(account);
-        self.stop(account);
-    }
-
-    /// Holds the confirmations to a work queue back until the consumers of the last inquiries have
-    /// ended. The queue would keep each job that is confirmed while those exist.
-    pub(super) fn outwait_inquiries(&mut self, account: &Account) {
+        // A work queue would keep each job that is confirmed while the samples exist.
         if self.origin.is_work_queue() == Some(true) {
             self.consumer.confirms_from =
                 account.runtime().now() + EXPIRY_WAIT - self.origin.round_trip();
         }
+        self.stop(account);
     }
 }
