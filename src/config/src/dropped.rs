@@ -35,7 +35,9 @@ pub(super) fn check(file: &Map, draft: &Draft, admits_anonymous: bool) -> Option
             "gateway" => (PortKind::Gateway, "gateways"),
             _ => return None,
         };
-        let (has_login, tls) = final_port(kind, draft, has_login)?;
+        // A port that falls back on the logins of clients also admits their `no_auth_user`.
+        let is_shared = kind == PortKind::Client || draft.no_auth_user.is_none();
+        let (has_login, tls) = final_port(kind, draft, has_login && is_shared)?;
         let is_between_servers = matches!(kind, PortKind::Route | PortKind::Gateway);
         let verifies = tls.is_some_and(|it| it.verify || is_between_servers);
         let mut replaced = Vec::new();
@@ -103,7 +105,8 @@ fn collect_replaced<'a>(
         .entry(&entry.key)
         .is_some_and(|it| std::ptr::eq(it, entry));
     let is_replaced = is_replaced || !is_last;
-    if entry.is_variable {
+    // A variable can have the name of a key, and another value later.
+    if entry.is_variable && !matches!(entry.value.value, Value::Map(_)) {
         return;
     }
     found.extend(is_replaced.then_some(entry));
@@ -117,7 +120,7 @@ fn collect_replaced<'a>(
 /// Returns the protection that an entry asks for.
 fn protection_of(entry: &Entry) -> Option<Protection> {
     let value = &entry.value.value;
-    if values::is_zero_value(value) || matches!(value, Value::Array(items) if items.is_empty()) {
+    if values::is_empty(value) {
         return None;
     }
     match &*entry.key.to_lowercase() {
@@ -135,13 +138,14 @@ fn protection_of(entry: &Entry) -> Option<Protection> {
 mod tests {
     use crate::test_support::errors;
 
+    fn expand(text: &str) -> String {
+        text.replace("LOGIN", "authorization { user: a, password: b }")
+            .replace("USERS", "{ users: [{user: c, password: d}] }")
+            .replace("CERT", "cert_file: a, key_file: b")
+    }
+
     #[test]
     fn repeated_key_takes_no_protection_from_a_port() {
-        let expand = |text: &str| {
-            text.replace("LOGIN", "authorization { user: a, password: b }")
-                .replace("USERS", "{ users: [{user: c, password: d}] }")
-                .replace("CERT", "cert_file: a, key_file: b")
-        };
         for (text, lost) in [
             (
                 "LOGIN, authorization { timeout: 1 }",
@@ -149,6 +153,18 @@ mod tests {
             ),
             (
                 "authorization { token: t, token: '' }",
+                "clients would lose its login",
+            ),
+            (
+                "authorization { users: [] }, authorization {}",
+                "clients would lose its login",
+            ),
+            (
+                "accounts { A USERS }, no_auth_user: c, mqtt { LOGIN }, mqtt { port: 1 }",
+                "MQTT would lose its login",
+            ),
+            (
+                "LOGIN, cluster { authorization: $authorization }, authorization {}",
                 "clients would lose its login",
             ),
             (
@@ -191,6 +207,10 @@ mod tests {
             let found = errors(&expand(text)).concat();
             assert!(found.contains(lost), "{text}: {found}");
         }
+    }
+
+    #[test]
+    fn port_that_keeps_a_login_or_is_gone_loses_nothing() {
         for text in [
             "LOGIN, authorization { token: t }",
             "LOGIN, authorization {}, accounts { A USERS }",

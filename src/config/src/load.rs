@@ -206,7 +206,14 @@ fn store_options<'a>(
 ) -> Result<&'a JetStreamOptions, Outcome> {
     let text = "this configuration stores no streams; -t shows why";
     let options = resolved.options.jetstream.as_ref();
-    options.ok_or_else(|| fail(program, text))
+    let options = options.ok_or_else(|| fail(program, text))?;
+    match options.default_store().and_then(|it| it.refusal) {
+        Some(reason) => Err(fail(
+            program,
+            &format!("{:?}: {reason}", options.directory()),
+        )),
+        None => Ok(options),
+    }
 }
 
 /// Reads the value of `--rescue`.
@@ -463,7 +470,15 @@ fn valid(
 ) -> Outcome {
     let said = |warning: &String| format!("{program}: {warning}\n");
     let streams = prepared.options.jetstream.as_ref();
-    let of_store = streams.and_then(|options| options.directory_warning());
+    let mut of_store = Vec::from_iter(streams.and_then(|options| options.directory_warning()));
+    if let Some(chosen) = streams.and_then(JetStreamOptions::default_store) {
+        of_store.extend(chosen.warnings);
+        of_store.extend(
+            chosen
+                .refusal
+                .map(|it| format!("JetStream cannot start: {it}")),
+        );
+    }
     let mut stderr: String = prepared
         .warnings
         .iter()

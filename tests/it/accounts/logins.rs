@@ -163,7 +163,8 @@ fn a_lone_system_account_admits_anonymous_clients_until_there_is_another() {
         assert_eq!(publish(&mut guest, &["x"]), ["x"]);
         assert_eq!(received(&mut sys), NOTHING);
 
-        reload(&server, &format!("{conf}accounts {{ EMPTY {{}} }}"));
+        let two = accounts(&[("SYS", ""), ("OTHER", "")]);
+        reload(&server, &format!("{two}system_account: SYS"));
         guest.expect_last(format!("-ERR '{VIOLATION}'\r\n"));
         assert_refused(&server, ANONYMOUS, VIOLATION);
         sys.ping();

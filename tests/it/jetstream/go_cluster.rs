@@ -149,9 +149,16 @@ pub(super) fn start_with(members: &Members, jetstream: &str) -> Vec<Server> {
 
 /// Takes the volumes over with the first of the `keys`, and starts again with each other one.
 fn take_over(version: &str, keys: &[&str]) {
-    let (members, expected) = volumes_of(version);
+    let (members, mut expected) = volumes_of(version);
     let before = [0, 1, 2].map(|at| go_files(members.store(at)));
     let all = start_with(&members, keys[0]);
+    // Only 2.15 has stored the position of this source, so the ten finished jobs return otherwise.
+    let repeats = if version == "2.12.4" { 10 } else { 0 };
+    if repeats > 0 {
+        expected.as_object_mut().unwrap().remove("EMPTIED");
+        let info = all[0].wait_stream("EMPTIED", |it| it["state"]["messages"] == repeats);
+        assert_eq!(info["state"]["consumer_count"], 1);
+    }
     for name in expected.as_object().unwrap().keys() {
         expect_stream(&all[0], name, &expected);
     }
@@ -171,9 +178,7 @@ fn take_over(version: &str, keys: &[&str]) {
         );
     }
     assert_eq!(request(client, "SPREAD.0", "new")["seq"], 11);
-    // Only 2.15 has stored the position of this source, so the ten finished jobs return otherwise.
-    let last = if version == "2.12.4" { 21 } else { 11 };
-    expect_next(&all[1], client, "EMPTIED", last, "bmV3");
+    expect_next(&all[1], client, "EMPTIED", 11 + repeats, "bmV3");
     all[1].move_leader("DELETED", 1);
     assert_eq!(request(client, "DELETED.0", "")["seq"], 11);
 

@@ -69,6 +69,9 @@ fn default_store_is_not_temporary_and_refuses_a_second_server() {
     assert!(!machine.path().join("tmp").exists());
     let next = with_default_store(&machine).start();
     assert_eq!(stored(&mut login(&next, "")), 1);
+    let member = "server_name: a, cluster { name: c, listen: '127.0.0.1:-1' }";
+    let member = with_default_store(&machine).conf(member).start();
+    member.wait_log("state/gnatsd\" is not served", TIMEOUT);
 }
 
 #[test]
@@ -87,16 +90,49 @@ fn store_in_the_temporary_folder_is_served_with_a_warning_and_never_hidden() {
         server.wait_log(text, TIMEOUT);
         assert_eq!(stored(&mut login(&server, "")), 1);
     };
-    expect_message_and_log(&format!("move what is in {old:?} to {state:?}"));
+    let advice = format!(
+        "mkdir -p {state:?} && mv {:?} {state:?}",
+        old.join("jetstream")
+    );
+    expect_message_and_log(&advice);
+    // A nats-server with both limits stores there.
+    let flat = machine.path().join("tmp/jetstream");
+    fs::rename(old.join("jetstream"), &flat).unwrap();
+    expect_message_and_log(&format!("mv {flat:?} {state:?}"));
+    fs::rename(flat, old.join("jetstream")).unwrap();
 
-    fs::create_dir_all(&state).unwrap();
-    fs::rename(old.join("jetstream"), state.join("jetstream")).unwrap();
+    let moved = std::process::Command::new("sh")
+        .args(["-c", &advice])
+        .status();
+    assert!(moved.unwrap().success());
+    fs::create_dir_all(old.join("jetstream/$G/streams")).unwrap();
     fs::create_dir_all(old.join("server-2/streams-gnatsd")).unwrap();
     expect_message_and_log("server-2\" is not served");
 
     fs::create_dir_all(old.join("jetstream/$G/streams/OF_GO")).unwrap();
     let refused = with_default_store(&machine).run_to_exit(TIMEOUT);
     assert!(refused.log.contains("there is another store"));
+    let checked = with_default_store(&machine)
+        .args(&["--check-store"])
+        .run_to_exit(TIMEOUT);
+    assert!(checked.log.contains("there is another store"));
+}
+
+#[test]
+fn member_finds_its_catalogue_in_the_folder_of_nats_server() {
+    let machine = TempDir::new().unwrap();
+    let own = machine.path().join("tmp/nats/jetstream/$G/streams-gnatsd");
+    fs::create_dir_all(own.join("$CLUSTER.a.1.replica")).unwrap();
+    let member = "server_name: a, cluster { name: c, listen: '127.0.0.1:-1' }";
+    let checked = with_default_store(&machine)
+        .conf(member)
+        .args(&["-t"])
+        .run_to_exit(TIMEOUT);
+    assert!(
+        checked.log.contains("tmp/nats/jetstream\" "),
+        "{}",
+        checked.log
+    );
 }
 
 #[test]

@@ -44,3 +44,24 @@ fn requests_reach_the_hub_with_or_without_a_domain() {
         }
     }
 }
+
+#[test]
+fn hub_with_a_domain_takes_only_requests_that_name_it() {
+    let store = TempDir::new().unwrap();
+    let streams = format!("jetstream {{ store_dir: {:?}, domain: hub }}", store.path());
+    let hub = hub(Driver::Epoll, "", &streams).start();
+    let conf = format!(
+        "default_js_domain {{ '$G': '' }}, leafnodes {{ remotes: [{{url: '{}'}}] }}",
+        url("nats://", &hub)
+    );
+    let leaf = Server::with(Driver::Epoll).conf(&conf).start();
+    let mut client = leaf.login(r#"{"verbose":false,"headers":true,"no_responders":true}"#);
+    client.subscribe("r", 1);
+    expect_path(&mut client, &mut hub.raw_client());
+    assert_eq!(
+        request(&mut client, "$JS.hub.API.INFO", "")["domain"],
+        "hub"
+    );
+    client.send("PUB $JS.API.INFO r 0\r\n\r\n");
+    assert!(client.message().headers.starts_with(b"NATS/1.0 503"));
+}

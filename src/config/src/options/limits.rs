@@ -218,17 +218,22 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
         about: "Maximum number of client connections. With 0, only other servers can connect.",
         default: "65536",
         change: Change::Live,
-        effect: Effect::Set(|draft, value| {
+        effect: Effect::Read(|draft, entry, findings| {
+            let (value, position) = (&entry.value.value, &entry.value.position);
             // A negative number admits nobody in nats-server 2.14, and everybody in older versions.
             let wanted = "0 for no clients, or a limit such as 1000000";
-            draft.options.max_connections =
-                usize::try_from(int(value)?).map_err(|_| values::wrong_value(value, wanted))?;
-            Ok(())
+            let unsigned = |it| usize::try_from(it).map_err(|_| values::wrong_value(value, wanted));
+            if let Some(max) = findings.take(position, int(value).and_then(unsigned)) {
+                draft.options.max_connections = max;
+                if max == 0 {
+                    findings.warn(position, "max_connections is 0, so no client can connect");
+                }
+            }
         }),
         #[cfg(test)]
         tests: &[
             reads("max_conn: 3K", |o| o.max_connections == 3000),
-            reads("max_connections: 0", |o| o.max_connections == 0),
+            warns("max_connections: 0", "no client can connect"),
             fails(
                 "max_connections: -1",
                 "1:18: max_connections must be 0 for no clients, or a limit such as 1000000, not the \

@@ -72,8 +72,8 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     Opt {
         keys: &["default_js_domain"],
         about: "Block that gives accounts without JetStream the domain of another server, so that \
-                their clients need not name it. With an empty domain, the requests reach a hub as \
-                they are. To write to buckets, the hub needs that, too.",
+                their clients need not name it. With an empty domain, the requests reach a hub \
+                that has none. To write to buckets, the hub needs that, too.",
         example: "{\"$G\": hub}",
         effect: Effect::Read(read_default_domains),
         #[cfg(test)]

@@ -4,7 +4,7 @@
 //! in the temporary folder. That is used if it has the only store, if it is a volume, or if the
 //! user has no state directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -32,36 +32,31 @@ impl DefaultStore {
         let folder = member.map(|name| format!("member-{}", escape(name)));
         let mut chosen = CHOSEN.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = chosen.entry(folder.clone().unwrap_or_default());
-        entry.or_insert_with(|| Self::choose(folder)).clone()
+        entry
+            .or_insert_with(|| Self::choose(folder.as_deref()))
+            .clone()
     }
 
     /// Looks at the environment and the files. Each member has its own `folder` in the directories
     /// that the servers of a user share.
-    fn choose(folder: Option<String>) -> Self {
-        let own = |mut shared: PathBuf| {
-            shared.extend(&folder);
-            shared
-        };
+    fn choose(folder: Option<&str>) -> Self {
         let variable = |name| env::split_paths(&env::var_os(name)?).find(|it| it.is_absolute());
         let of_service = variable("STATE_DIRECTORY");
         let of_user = variable("XDG_STATE_HOME")
             .or_else(|| Some(env::home_dir()?.join(".local/state")))
-            .map(|it| own(it.join("gnatsd")))
-            .filter(|it| has_store(it) || can_create(it));
-        let state = of_service.clone().or(of_user);
+            .map(|it| it.join("gnatsd"));
+        let own = of_user.iter().map(|it| within(it, folder));
+        let mut usable = own.filter(|it| has_store(it) || can_create(it));
+        let state = of_service.clone().or_else(|| usable.next());
+        let (old, is_volume) = old_place(folder, state.as_deref());
 
-        let nats = env::temp_dir().join("nats");
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        let is_volume = nats.is_symlink() || is_volume(&mounts, &nats, state.as_deref());
-        let was_go_member = || entries(&nats.join("jetstream")).any(|it| it.join("_js_").exists());
-        let mut old = own(nats.clone());
-        if !has_store(&old) && (is_volume || was_go_member()) {
-            old.clone_from(&nats);
-        }
-        // Every user can create the folder. Root may take over the store of any user.
+        // Every user can create the folder. Root may take over the store of any user, but as a
+        // service only that in a volume.
         let user = rustix::process::geteuid();
-        let is_foreign =
-            !user.is_root() && old.metadata().is_ok_and(|it| it.uid() != user.as_raw());
+        let takes_any = user.is_root() && (is_volume || of_service.is_none());
+        let temporary = env::temp_dir();
+        let top = within(&old, (old == temporary).then_some("jetstream"));
+        let is_foreign = !takes_any && top.metadata().is_ok_and(|it| it.uid() != user.as_raw());
         let is_found = !is_foreign && has_store(&old);
 
         let directory = match &state {
@@ -71,23 +66,22 @@ impl DefaultStore {
         let refusal = (is_found && directory != old && of_service.is_none()).then(|| {
             format!("there is another store in {old:?}. Choose one with store_dir, or remove one")
         });
-        let numbered = entries(&nats).filter(|it| {
-            let name = it.file_name().unwrap_or_default();
-            name.as_encoded_bytes().starts_with(b"server-")
-        });
-        let mut warnings = Vec::from_iter(
-            numbered
-                .chain([old.clone()])
-                .filter(|it| *it != directory && (has_store(it) || is_foreign && *it == old))
-                .map(|it| format!("The store in {it:?} is not served. To use it, set store_dir")),
-        );
+        let nats = temporary.join("nats");
+        let mut others = BTreeSet::from_iter(folders(&nats, "server-"));
+        others.extend([old.clone(), nats, temporary]);
+        // The server may have been alone before, or a member. Other members have their own stores.
+        if let Some(shared) = of_user.filter(|_| !has_store(&directory)) {
+            others.extend(folders(&shared, "member-").filter(|_| folder.is_none()));
+            others.insert(shared);
+        }
+        others.retain(|it| *it != directory && (has_store(it) || is_foreign && *it == old));
+        let not_served =
+            |it| format!("The store in {it:?} is not served. To use it, set store_dir");
+        let mut warnings = Vec::from_iter(others.into_iter().map(not_served));
         if directory == old && !is_volume {
-            let remedy = match state {
-                Some(state) => format!("Stop the server, and move what is in {old:?} to {state:?}"),
-                None => "This user has no writable home, so set store_dir".to_owned(),
-            };
             warnings.push(format!(
-                "JetStream uses a temporary directory, which a reboot may empty. {remedy}"
+                "JetStream uses a temporary directory, which a reboot may empty. {}",
+                remedy(&old, state.as_deref())
             ));
         }
         DefaultStore {
@@ -98,15 +92,70 @@ impl DefaultStore {
     }
 }
 
+/// Returns the directory in the temporary folder that nats-server or version 2.14.0 would use, and
+/// whether a volume keeps it.
+fn old_place(folder: Option<&str>, state: Option<&Path>) -> (PathBuf, bool) {
+    let temporary = env::temp_dir();
+    let nats = temporary.join("nats");
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let is_kept = |top: &Path| top.is_symlink() || is_volume(&mounts, top, state);
+    let (own, is_nats_kept) = (within(&nats, folder), is_kept(&nats));
+    if has_store(&own) {
+        return (own, is_nats_kept);
+    }
+    // A nats-server with limits for both memory and files leaves out the folder `nats`.
+    let is_top_kept = is_kept(&temporary.join("jetstream"));
+    let (root, is_volume) = match has_store(&temporary) || is_top_kept && !is_nats_kept {
+        true if !has_store(&nats) => (temporary, is_top_kept),
+        _ => (nats, is_nats_kept),
+    };
+    match folder.is_none() || is_volume || is_of_member(&root) {
+        true => (root, is_volume),
+        false => (own, is_nats_kept),
+    }
+}
+
+/// Returns how the operator moves the store in `old` to a directory that lasts.
+fn remedy(old: &Path, state: Option<&Path>) -> String {
+    let Some(state) = state else {
+        return "This user has no writable home, so set store_dir".to_owned();
+    };
+    let parts = ["jetstream", "streams-gnatsd"].map(|it| old.join(it));
+    let parts = parts.iter().filter(|it| it.exists());
+    let parts = String::from_iter(parts.map(|it| format!("{it:?} ")));
+    format!("Stop the server, and run: mkdir -p {state:?} && mv {parts}{state:?}")
+}
+
+fn within(directory: &Path, folder: Option<&str>) -> PathBuf {
+    folder.map_or_else(|| directory.to_owned(), |it| directory.join(it))
+}
+
+/// Returns whether a store directory has the meta group of nats-server, or our catalogue.
+fn is_of_member(root: &Path) -> bool {
+    let own = root.join("jetstream/$G/streams-gnatsd");
+    entries(&root.join("jetstream")).any(|it| it.join("_js_").exists())
+        || folders(&own, "$CLUSTER.").next().is_some()
+}
+
 fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|it| it.path())
 }
 
-/// Returns whether a store directory has files of gnatsd or of nats-server.
+/// Returns the folders in `directory` whose names begin with `prefix`.
+fn folders(directory: &Path, prefix: &'static str) -> impl Iterator<Item = PathBuf> + use<> {
+    entries(directory).filter(move |it| {
+        let name = it.file_name().unwrap_or_default();
+        name.as_encoded_bytes().starts_with(prefix.as_bytes())
+    })
+}
+
+/// Returns whether a store directory has files of gnatsd or of nats-server. A nats-server without
+/// streams leaves an empty folder `streams` for each account, which does not count.
 fn has_store(root: &Path) -> bool {
+    let mut of_accounts = entries(&root.join("jetstream")).flat_map(|it| entries(&it));
     root.join("streams-gnatsd").symlink_metadata().is_ok()
-        || entries(&root.join("jetstream")).any(|it| !it.ends_with("lost+found"))
+        || of_accounts.any(|it| !it.ends_with("streams") || entries(&it).next().is_some())
 }
 
 /// Returns whether this user can create files in `directory`, after creating it if necessary.

@@ -32,6 +32,11 @@ impl Default for Accounts {
 }
 
 impl Accounts {
+    /// Returns whether the server has a JetStream domain.
+    pub(crate) fn has_domain(&self) -> bool {
+        self.settings.spec.jetstream_domain.is_some()
+    }
+
     /// Returns a table with only `$G`. `seed` determines the [reply prefix](Self::reply_prefix), so
     /// it must differ between the members of a cluster.
     pub fn with_seed(seed: u64) -> Self {

@@ -25,6 +25,8 @@ const OF_SYSTEM: [&str; 2] = ["$JSC.>", "$SYS.REQ.USER.*.INFO"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Border {
     Ordinary,
+    /// Like [`Ordinary`](Self::Ordinary), on a server without a JetStream domain.
+    WithoutDomain,
     System,
     /// The account has an empty `default_js_domain`, so the requests to JetStream cross.
     Open,
@@ -38,14 +40,16 @@ impl Border {
         }
         match accounts.get(id).is_some_and(|it| it.shares_jetstream()) {
             true => Border::Open,
-            false => Border::Ordinary,
+            false if accounts.has_domain() => Border::Ordinary,
+            false => Border::WithoutDomain,
         }
     }
 
     /// Returns whether the other server may send requests to [`ALL_OF_API`] although they stay
-    /// local here. As in nats-server, a leaf may, so that only the leaf needs `default_js_domain`.
+    /// local here. A leaf may if it has no domain to name. With a domain, these subjects would
+    /// bypass the permissions for `$JS.<domain>.API`.
     pub(crate) fn takes_requests(self, is_from_hub: bool) -> bool {
-        self == Border::Ordinary && !is_from_hub
+        self == Border::WithoutDomain && !is_from_hub
     }
 
     fn local_patterns(self) -> impl Iterator<Item = &'static str> {

@@ -45,7 +45,6 @@ impl Contents {
             rollbacks: self.rollbacks.clone(),
             revision: self.revision,
             config: (*self.config).clone(),
-            ..StreamDefinition::default()
         }
     }
 

@@ -22,9 +22,6 @@ pub(crate) struct StreamDefinition {
     /// In a cluster, the revision of the stream's entry in the catalogue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) revision: Option<u64>,
-    /// A sequence that stored definitions of imported work queues can have. It has no effect.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) last_doubted_job: Option<u64>,
 }
 
 /// The creation time and configuration of a consumer.

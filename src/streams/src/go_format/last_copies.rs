@@ -198,13 +198,12 @@ impl<'a> LastCopies<'a> {
             };
             content.sources.extend(void.entries(key));
             return last.position;
-        } else if last.position > 0 || self.unseen > 0 {
-            content.warnings.push(format!(
-                "the source {key:?} copies nothing before its opt_start_seq {}. If its origin has \
-                 not reached that, nats-server may have begun earlier: then lower it",
-                source.opt_start_seq
-            ));
         }
+        content.warnings.push(format!(
+            "the source {key:?} copies nothing before its opt_start_seq {}. If its origin has not \
+             reached that, nats-server may have begun earlier: then lower it",
+            source.opt_start_seq
+        ));
         // Removed copies can come from a time before the start was set.
         0
     }

@@ -133,7 +133,9 @@ impl Leaves {
             name: other.name.as_str().into(),
             origin: other.cluster.as_bytes().into(),
             outbound: Some(
-                match lists == AccessLists::default() && border == Border::Ordinary {
+                match lists == AccessLists::default()
+                    && matches!(border, Border::Ordinary | Border::WithoutDomain)
+                {
                     true => Arc::clone(&self.default_outbound),
                     false => Arc::new(outbound(lists, border)),
                 },
