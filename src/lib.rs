@@ -11,12 +11,13 @@
 //! A module imports only modules of lower layers:
 //!
 //! ```text
-//!   main > run > system > monitor > jetstream > build_info
+//!   main > run > system > monitor > jetstream > build_info, process_table
 //! ```
 #![forbid(unsafe_code)]
 
 pub mod build_info;
 pub mod jetstream;
 pub mod monitor;
+mod process_table;
 pub mod run;
 pub mod system;

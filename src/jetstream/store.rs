@@ -1,11 +1,11 @@
 //! The store directory: opens it, and derives the default limits from it.
 
-use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::LazyLock;
+use std::{env, fs};
 
 use gnatsd_config::{JetStreamOptions, Prepared};
 use gnatsd_core::auth::StoreKeys;
@@ -17,6 +17,7 @@ use log::{info, warn};
 
 use super::disk::RealDisk;
 use super::place::Place;
+use crate::process_table::{self, PROC};
 
 /// See [`Site::run_id`]. The keys of the hasher are random bytes of the system.
 static RUN_ID: LazyLock<String> = LazyLock::new(|| RandomState::new().hash_one(()).to_string());
@@ -139,6 +140,11 @@ fn take_place(options: &JetStreamOptions) -> Result<(Place, RealDisk), String> {
         if let Some(reason) = chosen.refusal {
             return Err(failure(reason));
         }
+        // A member waits for the nats-servers of its cluster by itself.
+        if options.member.is_none() && is_used_by_nats_server(&root) {
+            let reason = "a running nats-server may use this store. Stop it, or set store_dir";
+            return Err(failure(reason.to_owned()));
+        }
         chosen.warnings.iter().for_each(|it| warn!("{it}"));
     }
     let taken = Place::find(&root).and_then(|place| {
@@ -148,16 +154,38 @@ fn take_place(options: &JetStreamOptions) -> Result<(Place, RealDisk), String> {
     });
     taken.map_err(|error| {
         let user = rustix::process::geteuid().as_raw();
+        // The store directory can be the whole temporary folder.
+        let top = if root == env::temp_dir() {
+            root.join("jetstream")
+        } else {
+            root.clone()
+        };
         let remedy = match error.kind() {
             ErrorKind::ResourceBusy => ". Give each server its own store_dir".to_owned(),
             ErrorKind::PermissionDenied => format!(
                 ". User {user} must be able to read and write there, also in the files of \
-                 nats-server. Run the server as their owner, or run: chown -R {user} {root:?}"
+                 nats-server. Run the server as their owner, or run: chown -R {user} {top:?}"
             ),
             _ => String::new(),
         };
         failure(error_text(&error) + &remedy)
     })
+}
+
+/// Returns whether `root` has a store that is not imported yet, and lies in the temporary folder of
+/// a running nats-server. That server takes no lock, and an import would serve a stale copy.
+fn is_used_by_nats_server(root: &Path) -> bool {
+    let is_new = Place::find(root).is_ok_and(|it| it.shared().exists() && !it.own().exists());
+    let found = process_table::find(Path::new(PROC), "nats-server").unwrap_or_default();
+    let environments = found
+        .iter()
+        .flat_map(|id| fs::read(format!("{PROC}/{id}/environ")));
+    let mut folders = environments.map(|all| {
+        let all = String::from_utf8_lossy(&all);
+        let folder = all.split('\0').find_map(|it| it.strip_prefix("TMPDIR="));
+        PathBuf::from(folder.unwrap_or("/tmp"))
+    });
+    is_new && folders.any(|it| it == root || it.join("nats") == root)
 }
 
 /// Calls `work` with the files of a store whose server does not run. Its keys stay as they are.

@@ -18,7 +18,6 @@ mod pid_file;
 pub mod pin;
 mod placement;
 mod ports_file;
-mod process_table;
 mod reload;
 mod shards;
 pub mod signal_command;

@@ -6,7 +6,7 @@ use gnatsd_host::files;
 use gnatsd_host::text::error_text;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::process_table::{self, PROC};
+use crate::process_table::{self, PROC};
 
 /// Maximum size of a PID file, in bytes.
 const PID_FILE_BYTES_MAX: usize = 4096;
@@ -149,8 +149,8 @@ fn server_name(program: &str) -> &'static str {
 mod tests {
     use std::fs;
 
-    use super::super::process_table::tests::table;
     use super::*;
+    use crate::process_table::tests::table;
 
     // These tests send no signals, and they use a process table of their own.
 

@@ -105,10 +105,6 @@ fn collect_replaced<'a>(
         .entry(&entry.key)
         .is_some_and(|it| std::ptr::eq(it, entry));
     let is_replaced = is_replaced || !is_last;
-    // A variable can have the name of a key, and another value later.
-    if entry.is_variable && !matches!(entry.value.value, Value::Map(_)) {
-        return;
-    }
     found.extend(is_replaced.then_some(entry));
     if let Value::Map(inner) = &entry.value.value {
         for entry in inner.iter_all() {

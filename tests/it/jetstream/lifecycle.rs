@@ -1,7 +1,7 @@
 //! Start, reload and stop of a server with streams, and the check of its store.
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use gnatsd_support::cluster::{cluster_conf, member};
 use gnatsd_support::{TIMEOUT, both_drivers, on_shards, wait_until};
@@ -60,13 +60,18 @@ fn with_default_store(machine: &TempDir) -> Builder {
 #[test]
 fn default_store_is_not_temporary_and_refuses_a_second_server() {
     let machine = TempDir::new().unwrap();
+    // This is the store of a server whose `store_dir` has that name.
+    let other = machine
+        .path()
+        .join("tmp/jetstream/jetstream/$G/streams-gnatsd");
+    fs::create_dir_all(other).unwrap();
     let first = with_default_store(&machine).start();
     fill(&mut login(&first, ""), &["one"]);
     let second = with_default_store(&machine).run_to_exit(TIMEOUT);
     assert!(second.log.contains("another server uses this directory"));
     assert_eq!(second.code, Some(1));
     drop(first);
-    assert!(!machine.path().join("tmp").exists());
+    assert!(machine.path().join("home/.local/state/gnatsd").exists());
     let next = with_default_store(&machine).start();
     assert_eq!(stored(&mut login(&next, "")), 1);
     let member = "server_name: a, cluster { name: c, listen: '127.0.0.1:-1' }";
@@ -101,9 +106,7 @@ fn store_in_the_temporary_folder_is_served_with_a_warning_and_never_hidden() {
     expect_message_and_log(&format!("mv {flat:?} {state:?}"));
     fs::rename(flat, old.join("jetstream")).unwrap();
 
-    let moved = std::process::Command::new("sh")
-        .args(["-c", &advice])
-        .status();
+    let moved = Command::new("sh").args(["-c", &advice]).status();
     assert!(moved.unwrap().success());
     fs::create_dir_all(old.join("jetstream/$G/streams")).unwrap();
     fs::create_dir_all(old.join("server-2/streams-gnatsd")).unwrap();
@@ -116,6 +119,24 @@ fn store_in_the_temporary_folder_is_served_with_a_warning_and_never_hidden() {
         .args(&["--check-store"])
         .run_to_exit(TIMEOUT);
     assert!(checked.log.contains("there is another store"));
+}
+
+#[test]
+fn default_store_of_a_running_nats_server_is_not_imported() {
+    let machine = TempDir::new().unwrap();
+    let [temporary, program] = ["tmp", "nats-server"].map(|it| machine.path().join(it));
+    fs::create_dir_all(temporary.join("nats/jetstream/$G/streams/OF_GO")).unwrap();
+    std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+    let mut command = Command::new(program);
+    command.env("TMPDIR", temporary).stdin(Stdio::piped());
+    let mut running = command.spawn().unwrap();
+    let refused = with_default_store(&machine).run_to_exit(TIMEOUT);
+    running.wait().unwrap();
+    assert!(
+        refused
+            .log
+            .contains("a running nats-server may use this store")
+    );
 }
 
 #[test]

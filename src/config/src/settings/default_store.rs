@@ -51,12 +51,14 @@ impl DefaultStore {
         let (old, is_volume) = old_place(folder, state.as_deref());
 
         // Every user can create the folder. Root may take over the store of any user, but as a
-        // service only that in a volume.
+        // service only that in a volume. In the image, root gives its own store to `GNATSD_USER`.
         let user = rustix::process::geteuid();
-        let takes_any = user.is_root() && (is_volume || of_service.is_none());
+        let is_image = env::var_os("GNATSD_USER").is_some();
+        let takes_any = user.is_root() && (is_volume || is_image || of_service.is_none());
         let temporary = env::temp_dir();
-        let top = within(&old, (old == temporary).then_some("jetstream"));
-        let is_foreign = !takes_any && top.metadata().is_ok_and(|it| it.uid() != user.as_raw());
+        let mut owned = parts(&old).chain((old != temporary).then(|| old.clone()));
+        let is_foreign =
+            !takes_any && owned.any(|it| it.metadata().is_ok_and(|it| it.uid() != user.as_raw()));
         let is_found = !is_foreign && has_store(&old);
 
         let directory = match &state {
@@ -64,7 +66,8 @@ impl DefaultStore {
             _ => old.clone(),
         };
         let refusal = (is_found && directory != old && of_service.is_none()).then(|| {
-            format!("there is another store in {old:?}. Choose one with store_dir, or remove one")
+            let other = listed(&old);
+            format!("there is another store, {other}. Remove one, or set store_dir to {old:?}")
         });
         let nats = temporary.join("nats");
         let mut others = BTreeSet::from_iter(folders(&nats, "server-"));
@@ -120,10 +123,19 @@ fn remedy(old: &Path, state: Option<&Path>) -> String {
     let Some(state) = state else {
         return "This user has no writable home, so set store_dir".to_owned();
     };
-    let parts = ["jetstream", "streams-gnatsd"].map(|it| old.join(it));
-    let parts = parts.iter().filter(|it| it.exists());
-    let parts = String::from_iter(parts.map(|it| format!("{it:?} ")));
-    format!("Stop the server, and run: mkdir -p {state:?} && mv {parts}{state:?}")
+    let old = listed(old);
+    format!("Stop the server, and run: mkdir -p {state:?} && mv {old} {state:?}")
+}
+
+/// Returns the folders that make up the store in a store directory.
+fn parts(root: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let all = ["jetstream", "streams-gnatsd"].map(|it| root.join(it));
+    all.into_iter().filter(|it| it.symlink_metadata().is_ok())
+}
+
+/// Returns the [`parts`] of a store for a command. Its directory can also have other files.
+fn listed(root: &Path) -> String {
+    Vec::from_iter(parts(root).map(|it| format!("{it:?}"))).join(" ")
 }
 
 fn within(directory: &Path, folder: Option<&str>) -> PathBuf {
@@ -150,12 +162,20 @@ fn folders(directory: &Path, prefix: &'static str) -> impl Iterator<Item = PathB
     })
 }
 
-/// Returns whether a store directory has files of gnatsd or of nats-server. A nats-server without
-/// streams leaves an empty folder `streams` for each account, which does not count.
+/// Returns whether a store directory has files of gnatsd or of nats-server, or may have some that
+/// this user cannot list. A nats-server without streams leaves empty folders, which do not count.
 fn has_store(root: &Path) -> bool {
-    let mut of_accounts = entries(&root.join("jetstream")).flat_map(|it| entries(&it));
-    root.join("streams-gnatsd").symlink_metadata().is_ok()
-        || of_accounts.any(|it| !it.ends_with("streams") || entries(&it).next().is_some())
+    let has_files = |account: PathBuf| {
+        ["streams-gnatsd", "_js_"]
+            .iter()
+            .any(|it| account.join(it).exists())
+            || entries(&account.join("streams")).next().is_some()
+    };
+    parts(root).any(|it| {
+        !it.ends_with("jetstream")
+            || it.is_dir() && it.read_dir().is_err()
+            || entries(&it).any(has_files)
+    })
 }
 
 /// Returns whether this user can create files in `directory`, after creating it if necessary.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 /// Mount point of procfs, where Linux lists all processes.
-pub(super) const PROC: &str = "/proc";
+pub(crate) const PROC: &str = "/proc";
 
 /// Information about one process, read from `/proc`.
 struct Process {
@@ -51,7 +51,7 @@ impl Process {
 /// # Errors
 ///
 /// Returns an error if the process table cannot be read.
-pub(super) fn find(proc: &Path, name: &str) -> io::Result<Vec<i32>> {
+pub(crate) fn find(proc: &Path, name: &str) -> io::Result<Vec<i32>> {
     let this = Process::read(&proc.join("self")).ok_or(io::ErrorKind::NotFound)?;
     // The process table belongs to the namespace of this process if there is only one id.
     let sees_others = this.ids.len() > 1;
@@ -78,7 +78,7 @@ pub(super) fn find(proc: &Path, name: &str) -> io::Result<Vec<i32>> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
 
@@ -86,7 +86,7 @@ pub(super) mod tests {
 
     /// Creates a fake `/proc` directory. Each tuple gives a process's directory, name, state, PIDs
     /// and PID namespace. The directory `self` stands for the current process.
-    pub(in crate::run) fn table(processes: &[(&str, &str, &str, &str, &str)]) -> TempDir {
+    pub(crate) fn table(processes: &[(&str, &str, &str, &str, &str)]) -> TempDir {
         let proc = tempfile::tempdir().unwrap();
         for (folder, name, state, ids, namespace) in processes {
             let path = proc.path().join(folder);
