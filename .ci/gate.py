@@ -52,12 +52,13 @@ def script(name: str, *scripts: str) -> Job:
     return Job(name, WAITS, "\n".join(f"scripts/{it} {SERVER}" for it in scripts), needs=("release", "tools"))
 
 
-def suite(name: str, *runs: str, places: int = 1, before: str = "", server: str = SERVER) -> Job:
+def suite(name: str, *runs: str, places: int = 1, before: str = "", server: str = SERVER,
+          after: tuple[str, ...] = ()) -> Job:
     """Returns a job that tests the release build from outside. Each run is a program in SUITES with its arguments."""
     programs = [run.split(" ", 1) for run in runs]
     lines = [f"python3 {SUITES}/{program} --server {server} {arguments}" for program, arguments in programs]
     commands = "\n".join(["source target/tools/peers", before, *lines])
-    return Job(name, WAITS, commands, ("release", "tools"), places, only_with=f"{SUITES}/{programs[0][0]}")
+    return Job(name, WAITS, commands, ("release", "tools"), places, after=after, only_with=f"{SUITES}/{programs[0][0]}")
 
 
 def group(name: str) -> Job:
@@ -173,8 +174,10 @@ JOBS = [
     # That suite has nats-server 2.9 and 2.15 as leaf and as hub. Here 2.12 takes the place of 2.15.
     suite("leaves-2.12", "scenarios/leafnodes/run.py --jobs 4 --only '^(messages|queues)/.*@(leaf|hub)' -- --cores 1",
           before='export NATS_NEWEST="$NATS_2_12"'),
+    # Both suites choose their ports from one range before the servers start, so they could take the same one.
     suite("gateways", "scenarios/gateways/run.py --jobs 4 --only '@(both|member)' -- --cores 4",
-          "scenarios/gateways/run.py --jobs 4 --only '@both' -- --driver epoll --cores 1"),
+          "scenarios/gateways/run.py --jobs 4 --only '@both' -- --driver epoll --cores 1",
+          after=("leaves", "leaves-2.12")),
     suite("jwt", *(f"scenarios/jwt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     suite("mqtt", *(f"scenarios/mqtt/run.py --only . --jobs 4 -- {extra}" for extra in BOTH)),
     suite("accounts", "scenarios/accounts/run.py --only . --jobs 4 -- --cores 4",
