@@ -1,7 +1,7 @@
 //! The messages that arrive for the subscriptions of a session.
 
 use super::{Phase, Session};
-use crate::mqtt::filter::{ANSWERS_SID, Purpose};
+use crate::mqtt::filter::{ANSWERS_SID, Purpose, WILL_SID};
 use crate::mqtt::headers::{self, FROM, RESPONSE, RETAIN};
 use crate::mqtt::message::{CERTIFICATES, MessageCopy};
 use crate::mqtt::names::{Stream, header};
@@ -118,6 +118,10 @@ impl Session {
             }
             // The claim has come first, so this command follows those of the will.
             (Purpose::Will, _) if arrival.reply.starts_with(b"$MQTT.JSA.") => {
+                // A further connection must wait for the will of our successor, so we answer once.
+                if matches!(self.phase, Phase::Ending(_)) {
+                    api.unsubscribe(WILL_SID);
+                }
                 api.publish(&MessageCopy::new(arrival.reply, &[], b""));
             }
             (Purpose::Claims, _)
