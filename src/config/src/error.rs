@@ -78,9 +78,9 @@ pub enum Reason {
     },
     /// A later block or value replaces the one that protects a port.
     DroppedProtection {
-        /// What the port would lose, such as `login`.
+        /// Name of the lost protection in the error message, such as `login` or `TLS`.
         protection: &'static str,
-        /// Who connects to the port, such as `clients`.
+        /// Name of the port in the error message, such as `clients` or `leaf nodes`.
         peers: &'static str,
     },
     /// An address is not of the form `host:port`.
