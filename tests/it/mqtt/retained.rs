@@ -4,7 +4,7 @@ use gnatsd_support::Driver;
 use tempfile::TempDir;
 
 use super::client::{
-    QOS_1, QOS_2, RETAINED, device, packet, publish, receive, store, subscribe, text,
+    QOS_1, QOS_2, RETAINED, device, packet, ping, publish, receive, store, subscribe, text,
 };
 use super::{start_in, wait_stored};
 
@@ -53,4 +53,19 @@ fn retained_message_comes_before_a_newer_one_and_an_empty_one_removes_it() {
     store(&mut sensor, QOS_1 | RETAINED, "hall/a", "");
     panel.expect(publish("hall/a", ""));
     wait_stored(&server, "$MQTT_rmsgs", 0);
+}
+
+#[test]
+fn message_that_is_retained_after_suback_comes_once() {
+    let folder = TempDir::new().unwrap();
+    let server = start_in(&folder, Driver::Epoll, "");
+    let mut panel = device(&server, 0, &["panel"]);
+    store(&mut panel, QOS_1 | RETAINED, "hall/a", "old");
+    let retained = |topic, payload| packet(0x30 | RETAINED, &[&text(topic)[..], payload].concat());
+    let subscription = packet(0x82, &[&[0, 7][..], &text("hall/#"), &[0]].concat());
+    panel.send([subscription, retained("hall/b", b"new")].concat());
+    panel.expect([0x90, 3, 0, 7, 0]);
+    panel.expect(retained("hall/a", b"old"));
+    panel.expect(publish("hall/b", "new"));
+    ping(&mut panel);
 }

@@ -38,6 +38,8 @@ pub(super) enum Step {
     TakeDeliveries,
     /// Removes the filters whose consumers were refused.
     Undo,
+    /// Starts the granted filters, and looks for their retained messages.
+    StartFilters,
     /// Sends SUBACK with this identifier.
     Subscribed(u16),
     Unsubscribed(u16, Box<[Reason]>),

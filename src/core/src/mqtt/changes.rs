@@ -118,7 +118,9 @@ pub(super) fn subscribe(
         None => Step::Create(it.clone()),
     };
     control.plan(added.iter().map(create));
-    control.plan([Step::Wait, Step::Undo, Step::Subscribed(id)]);
+    control.plan([Step::Wait, Step::Undo, Step::StartFilters]);
+    // A message that is retained after SUBACK arrives directly, so no read may also find it.
+    control.plan([Step::Wait, Step::Subscribed(id)]);
     control.plan(added.into_iter().map(Step::Listen));
 }
 
@@ -146,19 +148,10 @@ pub(super) fn undo(control: &mut Control, api: &mut Api, granted: &mut [Asked]) 
     Some(refused.swap_remove(0).1)
 }
 
-/// Makes [`Step::Subscribed`]. Each filter gets the retained messages again. [MQTT-3.8.4-3]
-pub(super) fn confirm(
-    (control, retained): (&mut Control, &mut Retained),
-    around: &mut Surroundings<'_>,
-    id: u16,
-    granted: Vec<Asked>,
-) {
-    let results = granted
-        .iter()
-        .map(|it| Ok(it.as_ref().map_err(|it| *it)?.1.qos));
-    write::suback(&mut around.out.bytes, around.terms.version, id, results);
-    for (filter, options) in granted.into_iter().flatten() {
-        if let Some(own) = control.record.filters.get_mut(&filter) {
+/// Makes [`Step::StartFilters`]. Each filter gets the retained messages again. [MQTT-3.8.4-3]
+pub(super) fn start_filters(control: &mut Control, retained: &mut Retained, granted: &[Asked]) {
+    for (filter, options) in granted.iter().flatten() {
+        if let Some(own) = control.record.filters.get_mut(filter) {
             own.is_stored = own.qos > 0;
         }
         let is_wanted = options.retain_handling != RetainHandling::Never;
@@ -175,6 +168,20 @@ pub(super) fn confirm(
             }
         }
     }
+}
+
+/// Makes [`Step::Subscribed`].
+pub(super) fn confirm(
+    retained: &mut Retained,
+    around: &mut Surroundings<'_>,
+    id: u16,
+    granted: &[Asked],
+) {
+    let results = granted
+        .iter()
+        .map(|it| Ok(it.as_ref().map_err(|it| *it)?.1.qos));
+    write::suback(&mut around.out.bytes, around.terms.version, id, results);
+    retained.release();
 }
 
 /// Plans an UNSUBSCRIBE.

@@ -146,7 +146,7 @@ impl Control {
     }
 
     /// Starts the steps that need not wait, and returns one that the session must do. `is_quiet`
-    /// says whether all earlier messages of the device are stored.
+    /// says whether all earlier messages of the device are stored, and no SUBACK waits for a read.
     pub(super) fn advance(
         &mut self,
         api: &mut Api,
@@ -167,6 +167,7 @@ impl Control {
                 Step::Accept(_)
                 | Step::TakeDeliveries
                 | Step::Undo
+                | Step::StartFilters
                 | Step::Subscribed(_)
                 | Step::Unsubscribed(..) => {
                     return Some(step);

@@ -71,8 +71,11 @@ pub(super) struct Retained {
     gets: usize,
     unscanned: VecDeque<Read>,
     scan: Option<Box<Scan>>,
-    /// Messages with their QoS that wait until the device has finished other deliveries.
+    /// Messages with their QoS that wait for SUBACK, or until the device has finished other
+    /// deliveries.
     unsent: VecDeque<(u8, Kept)>,
+    /// Whether the newest filters have no SUBACK yet.
+    is_held: bool,
     /// Number of scans so far.
     scans: u32,
     resume_at: Option<Time>,
@@ -94,8 +97,27 @@ impl Retained {
         self.resume_at.unwrap_or(Time::NEVER)
     }
 
+    /// Adds a read, and holds all messages back until [`release`](Self::release).
     pub(super) fn add(&mut self, read: Read) {
         self.unasked.push_back(read);
+        self.is_held = true;
+    }
+
+    pub(super) fn release(&mut self) {
+        self.is_held = false;
+    }
+
+    /// Returns whether reads are open or can start. Those that wait for the device do not count.
+    #[inline]
+    pub(super) fn delays_suback(&self) -> bool {
+        if !self.is_held {
+            return false;
+        }
+        let stage = self.scan.as_ref().map(|it| it.stage);
+        let has_next = !self.unasked.is_empty() || stage.is_none() && !self.unscanned.is_empty();
+        self.gets > 0
+            || matches!(stage, Some(Stage::Creation))
+            || has_next && self.unsent.is_empty() && self.resume_at.is_none()
     }
 
     /// Sends the messages that have waited, and then the next requests.
@@ -105,8 +127,8 @@ impl Retained {
     ) {
         while let Some((qos, message)) = self.unsent.front() {
             // The acknowledgements of a device that waits are not read.
-            let is_sent = outgoing.send_retained((api, around), *qos, &message.get())
-                || self.is_busy() && outgoing.send_retained((api, around), 0, &message.get());
+            let mut send = |qos| outgoing.send_retained((api, around), qos, &message.get());
+            let is_sent = !self.is_held && (send(*qos) || self.is_busy() && send(0));
             if !is_sent {
                 self.resume_at = None;
                 return;
@@ -208,13 +230,9 @@ impl Retained {
             }
             Some(found) => {
                 let body = [&found.headers()[..], &found.payload()];
-                send(
-                    (api, outgoing, around),
-                    &mut self.unsent,
-                    &read,
-                    found.subject.as_bytes(),
-                    body,
-                );
+                let subject = found.subject.as_bytes();
+                let queue = (&mut self.unsent, self.is_held);
+                send((api, outgoing, around), queue, &read, subject, body);
                 if let Some(from) = &mut read.walk_from {
                     *from = found.seq + 1;
                     self.unasked.push_back(read);
@@ -272,13 +290,8 @@ impl Retained {
         let Stage::Pull { number, asked, got } = &mut scan.stage else {
             return;
         };
-        send(
-            (api, outgoing, around),
-            &mut self.unsent,
-            &scan.read,
-            subject,
-            body,
-        );
+        let queue = (&mut self.unsent, self.is_held);
+        send((api, outgoing, around), queue, &scan.read, subject, body);
         *got += 1;
         scan.left = scan.left.saturating_sub(1).min(receipt.left);
         if *got == *asked || scan.left == 0 {
@@ -299,7 +312,7 @@ fn stored_subject(read: &Read) -> String {
 /// Sends a message of the stream, unless it stands for a removal or is denied.
 fn send(
     (api, outgoing, around): (&mut Api, &mut Outgoing, &mut Surroundings<'_>),
-    unsent: &mut VecDeque<(u8, Kept)>,
+    (unsent, is_held): (&mut VecDeque<(u8, Kept)>, bool),
     read: &Read,
     subject: &[u8],
     [headers, payload]: [&[u8]; 2],
@@ -327,7 +340,7 @@ fn send(
     };
     let qos = read.qos.min(flags >> 1 & 3);
     if !payload.is_empty()
-        && (!unsent.is_empty() || !outgoing.send_retained((api, around), qos, &message))
+        && (is_held || !unsent.is_empty() || !outgoing.send_retained((api, around), qos, &message))
     {
         unsent.push_back((qos, Kept::new(&message)));
     }

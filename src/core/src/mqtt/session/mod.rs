@@ -227,9 +227,8 @@ impl Session {
     /// Does all that no longer needs to wait. It must follow each call that changes something.
     pub(crate) fn advance(&mut self, around: &mut Surroundings<'_>) {
         while !self.is_ending()
-            && let Some(step) = self
-                .control
-                .advance(&mut self.api, around, self.incoming.is_idle())
+            && let is_quiet = (self.incoming.is_idle() && !self.retained.delays_suback())
+            && let Some(step) = self.control.advance(&mut self.api, around, is_quiet)
         {
             self.make_step(around, &step);
         }
@@ -269,9 +268,12 @@ impl Session {
                 let reason = changes::undo(&mut self.control, &mut self.api, &mut self.granted);
                 self.warning = reason.map(Box::new);
             }
+            Step::StartFilters => {
+                changes::start_filters(&mut self.control, &mut self.retained, &self.granted);
+            }
             Step::Subscribed(id) => {
-                let parts = (&mut self.control, &mut self.retained);
-                changes::confirm(parts, around, id, mem::take(&mut self.granted));
+                let granted = mem::take(&mut self.granted);
+                changes::confirm(&mut self.retained, around, id, &granted);
             }
             Step::Unsubscribed(id, ref reasons) => {
                 write::unsuback(&mut around.out.bytes, around.terms.version, id, reasons);
