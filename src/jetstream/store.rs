@@ -140,8 +140,7 @@ fn take_place(options: &JetStreamOptions) -> Result<(Place, RealDisk), String> {
         if let Some(reason) = chosen.refusal {
             return Err(failure(reason));
         }
-        // A member waits for the nats-servers of its cluster by itself.
-        if options.member.is_none() && is_used_by_nats_server(&root) {
+        if is_used_by_nats_server(&root) {
             let reason = "a running nats-server may use this store. Stop it, or set store_dir";
             return Err(failure(reason.to_owned()));
         }

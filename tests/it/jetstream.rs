@@ -1,6 +1,7 @@
 //! JetStream in the server process: its start and stop, its links and its monitoring.
 
 mod back_pressure;
+mod default_store;
 mod dry_run;
 mod encryption;
 mod founding;

@@ -52,7 +52,6 @@ pub(crate) const OPTIONS: &[Opt<Draft>] = &[
     ]
   }
 }"#,
-        // Repeated blocks are merged. Their keys are names, not options.
         change: Change::Live,
         effect: Effect::Read(read_accounts),
         #[cfg(test)]

@@ -120,7 +120,7 @@ pub(crate) const BLOCK: &[Opt<JetStreamDraft>] = &[
     Opt {
         keys: &["store_dir", "storedir", "store"],
         about: "Directory for the files. The default is `$STATE_DIRECTORY`, or else `gnatsd` in \
-                `$XDG_STATE_HOME` or `~/.local/state`, in a cluster with `/member-NAME`.",
+                `$XDG_STATE_HOME` or `~/.local/state`, with `/member-NAME` for a new member.",
         example: "\"/var/lib/gnatsd\"",
         effect: Effect::Set(set_directory),
         #[cfg(test)]
