@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Instant;
 
 use gnatsd_support::{Driver, Members, RawClient, Server, TIMEOUT};
+use rustix::process::Signal;
 
 use super::client::{
     ACCEPTED, CLEAN, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RESUMED, RETAINED, ack,
@@ -53,6 +54,19 @@ fn killed_member_leaves_a_will_an_expired_session_and_its_share_of_a_group() {
     wait_consumers(&all[2], "$MQTT_msgs", 1);
     wait_stored(&all[2], "$MQTT_rmsgs", 1);
     assert!(!connect_5(&all[2], "doomed", 0, None).1);
+}
+
+#[test]
+fn device_gets_suback_while_the_retained_messages_cannot_be_read() {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let all = start(&members, "1h");
+    let mut panel = device(&all[2], 0, &["panel"]);
+    all[2].move_leader("$MQTT_rmsgs", 0);
+    all[..2].iter().for_each(|it| it.signal(Signal::STOP));
+    for filter in ["hall/+", "yard/+"] {
+        subscribe(&mut panel, filter, 0, 0);
+    }
+    ping(&mut panel);
 }
 
 /// Publishes a burst of numbered messages, and waits for all acknowledgements.

@@ -12,6 +12,7 @@ use super::record::{Extras, Owner, Record, Subscription};
 use super::retained::Retained;
 use super::surroundings::{End, Surroundings};
 use crate::proto::mqtt::{FilterOptions, Reason, RetainHandling, write};
+use crate::time::Time;
 
 /// A filter of a packet with its options, or why it is refused.
 pub(crate) type Asked = Result<(Filter, FilterOptions), Reason>;
@@ -119,7 +120,7 @@ pub(super) fn subscribe(
     };
     control.plan(added.iter().map(create));
     control.plan([Step::Wait, Step::Undo, Step::StartFilters]);
-    // A message that is retained after SUBACK arrives directly, so no read may also find it.
+    // A message that is retained after SUBACK arrives directly, so the first reads come before.
     control.plan([Step::Wait, Step::Subscribed(id)]);
     control.plan(added.into_iter().map(Step::Listen));
 }
@@ -149,7 +150,11 @@ pub(super) fn undo(control: &mut Control, api: &mut Api, granted: &mut [Asked]) 
 }
 
 /// Makes [`Step::StartFilters`]. Each filter gets the retained messages again. [MQTT-3.8.4-3]
-pub(super) fn start_filters(control: &mut Control, retained: &mut Retained, granted: &[Asked]) {
+pub(super) fn start_filters(
+    (control, retained): (&mut Control, &mut Retained),
+    now: Time,
+    granted: &[Asked],
+) {
     for (filter, options) in granted.iter().flatten() {
         if let Some(own) = control.record.filters.get_mut(filter) {
             own.is_stored = own.qos > 0;
@@ -158,13 +163,14 @@ pub(super) fn start_filters(control: &mut Control, retained: &mut Retained, gran
         if is_wanted && filter.queue().is_none() && control.has_streams() {
             for (place, _) in filter.subjects() {
                 let (filter, qos, id) = (filter.clone(), options.qos, options.id);
-                retained.add(Read {
+                let read = Read {
                     filter,
                     place,
                     qos,
                     id,
                     walk_from: None,
-                });
+                };
+                retained.add(read, now);
             }
         }
     }

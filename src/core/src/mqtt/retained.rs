@@ -30,6 +30,9 @@ const BATCH_MAX: u64 = 1024;
 const PENDING_BYTES_MAX: usize = 256 * 1024;
 /// Length of such a pause.
 const PAUSE: Duration = Duration::from_millis(20);
+/// Longest wait of a burst of SUBACKs for their reads. The device's packets wait as long, also
+/// PINGREQ, so a slow line to the stream must not count for each filter.
+const SUBACK_WAIT: Duration = Duration::from_millis(250);
 /// Time after which the consumer of a scan goes if its device is gone.
 const SCAN_THRESHOLD: Duration = Duration::from_secs(300);
 
@@ -76,6 +79,8 @@ pub(super) struct Retained {
     unsent: VecDeque<(u8, Kept)>,
     /// Whether the newest filters have no SUBACK yet.
     is_held: bool,
+    /// End of the present [`SUBACK_WAIT`].
+    suback_by: Option<Time>,
     /// Number of scans so far.
     scans: u32,
     resume_at: Option<Time>,
@@ -94,11 +99,15 @@ impl Retained {
     }
 
     pub(super) fn deadline(&self) -> Time {
-        self.resume_at.unwrap_or(Time::NEVER)
+        let suback_by = self.suback_by.filter(|_| self.is_held);
+        (self.resume_at.unwrap_or(Time::NEVER)).min(suback_by.unwrap_or(Time::NEVER))
     }
 
     /// Adds a read, and holds all messages back until [`release`](Self::release).
-    pub(super) fn add(&mut self, read: Read) {
+    pub(super) fn add(&mut self, read: Read, now: Time) {
+        if !self.is_reading() && self.suback_by.is_none_or(|it| it <= now) {
+            self.suback_by = Some(now + SUBACK_WAIT);
+        }
         self.unasked.push_back(read);
         self.is_held = true;
     }
@@ -107,10 +116,10 @@ impl Retained {
         self.is_held = false;
     }
 
-    /// Returns whether reads are open or can start. Those that wait for the device do not count.
+    /// Returns whether SUBACK waits for reads. Those that wait for the device do not count.
     #[inline]
-    pub(super) fn delays_suback(&self) -> bool {
-        if !self.is_held {
+    pub(super) fn delays_suback(&self, now: Time) -> bool {
+        if !self.is_held || self.suback_by.is_none_or(|it| it <= now) {
             return false;
         }
         let stage = self.scan.as_ref().map(|it| it.stage);
@@ -125,6 +134,7 @@ impl Retained {
         &mut self,
         (api, outgoing, around): (&mut Api, &mut Outgoing, &mut Surroundings<'_>),
     ) {
+        self.suback_by.take_if(|it| *it <= around.now);
         while let Some((qos, message)) = self.unsent.front() {
             // The acknowledgements of a device that waits are not read.
             let mut send = |qos| outgoing.send_retained((api, around), qos, &message.get());

@@ -227,7 +227,7 @@ impl Session {
     /// Does all that no longer needs to wait. It must follow each call that changes something.
     pub(crate) fn advance(&mut self, around: &mut Surroundings<'_>) {
         while !self.is_ending()
-            && let is_quiet = (self.incoming.is_idle() && !self.retained.delays_suback())
+            && let is_quiet = (self.incoming.is_idle() && !self.retained.delays_suback(around.now))
             && let Some(step) = self.control.advance(&mut self.api, around, is_quiet)
         {
             self.make_step(around, &step);
@@ -269,7 +269,8 @@ impl Session {
                 self.warning = reason.map(Box::new);
             }
             Step::StartFilters => {
-                changes::start_filters(&mut self.control, &mut self.retained, &self.granted);
+                let parts = (&mut self.control, &mut self.retained);
+                changes::start_filters(parts, around.now, &self.granted);
             }
             Step::Subscribed(id) => {
                 let granted = mem::take(&mut self.granted);
