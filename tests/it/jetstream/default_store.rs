@@ -47,6 +47,13 @@ fn wait_healthy(server: &Server) {
     wait_until(TIMEOUT, "health", || server.http("/healthz").status == 200);
 }
 
+fn wait_message(server: &Server) {
+    let mut client = login(server, "");
+    wait_until(TIMEOUT, "the stream", || {
+        request(&mut client, "$JS.API.STREAM.INFO.S", "")["state"]["messages"] == 1
+    });
+}
+
 #[test]
 fn single_server_brings_its_default_store_into_a_cluster() {
     let machines = [(); 2].map(|()| TempDir::new().unwrap());
@@ -61,10 +68,7 @@ fn single_server_brings_its_default_store_into_a_cluster() {
         let second = member_on(&machines[1], "b", Some(&first)).start();
         wait_healthy(&first);
         wait_healthy(&second);
-        let mut client = login(&second, "");
-        wait_until(TIMEOUT, "the stream", || {
-            request(&mut client, "$JS.API.STREAM.INFO.S", "")["state"]["messages"] == 1
-        });
+        wait_message(&second);
     }
     for (machine, name) in machines.iter().zip(["a.1", "b"]) {
         let alone = with_default_store(machine).start();
@@ -90,6 +94,20 @@ fn members_on_one_machine_have_default_stores_of_their_own() {
 }
 
 #[test]
+fn one_member_on_a_machine_inherits_the_store_of_a_single_server() {
+    let machine = TempDir::new().unwrap();
+    fill(
+        &mut login(&with_default_store(&machine).start(), ""),
+        &["one"],
+    );
+    let first = member_on(&machine, "a", None).start();
+    let second = member_on(&machine, "b", Some(&first)).start();
+    wait_healthy(&first);
+    wait_healthy(&second);
+    wait_message(&second);
+}
+
+#[test]
 fn stores_at_both_defaults_of_nats_server_are_refused() {
     let machine = TempDir::new().unwrap();
     for place in ["tmp/nats", "tmp"] {
@@ -97,7 +115,7 @@ fn stores_at_both_defaults_of_nats_server_are_refused() {
         fs::create_dir_all(store.join("jetstream/$G/streams/OF_GO")).unwrap();
     }
     let refused = with_default_store(&machine).run_to_exit(TIMEOUT);
-    assert!(refused.log.contains("there is another store"));
+    assert!(refused.log.contains("there are two stores"));
 }
 
 #[test]
@@ -135,11 +153,11 @@ fn store_in_the_temporary_folder_is_served_with_a_warning_and_never_hidden() {
 
     fs::create_dir_all(old.join("jetstream/$G/streams/OF_GO")).unwrap();
     let refused = with_default_store(&machine).run_to_exit(TIMEOUT);
-    assert!(refused.log.contains("there is another store"));
+    assert!(refused.log.contains("there are two stores"));
     let checked = with_default_store(&machine)
         .args(&["--check-store"])
         .run_to_exit(TIMEOUT);
-    assert!(checked.log.contains("there is another store"));
+    assert!(checked.log.contains("there are two stores"));
 }
 
 #[test]

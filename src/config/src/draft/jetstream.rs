@@ -182,12 +182,6 @@ mod tests {
     }
 
     #[test]
-    fn default_store_has_the_name_of_its_member() {
-        let options = read_options(&member("", "")).jetstream.unwrap();
-        assert!(options.directory().ends_with("member-a%2Fb"));
-    }
-
-    #[test]
     fn reload_in_a_cluster_leaves_the_switch_and_the_directory_to_the_next_start() {
         let all = ["enabled: false", "store_dir: a", "store_dir: b"]
             .map(|it| read_options(&(member(it, "") + "\nno_sys_acc: true")));

@@ -8,10 +8,11 @@ mod found;
 mod volume;
 
 use std::collections::BTreeMap;
-use std::env;
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+use std::{env, mem};
 
 use rustix::fs::Access;
 
@@ -96,8 +97,11 @@ impl Places {
             .or(self.state.as_ref())
             .map_or_else(|| own_folder(&nats, member), PathBuf::clone);
         let refusal = candidates.get(1).map(|other| {
-            let files = listed(other);
-            format!("there is another store, {files}. Remove one, or set store_dir to {other:?}")
+            let [first, second] = [&directory, other].map(|it| listed(it));
+            format!(
+                "there are two stores, {first} and {second}. Set store_dir to {directory:?} \
+                 or {other:?}"
+            )
         });
 
         // Other members have their own stores, but a new one may only have changed its name.
@@ -128,14 +132,15 @@ impl Places {
     }
 
     /// Returns whether this user may serve a store in the temporary folder, where every user can
-    /// create one. Root may take over that of any user, but as a service only one in a volume. In
-    /// the image, root gives its own store to `GNATSD_USER`.
+    /// create one. A volume is meant for this server, whoever owns it. Root may take over any
+    /// store, but not as a service. In the image, root gives its own store to `GNATSD_USER`.
     fn may_take(&self, store: &Path) -> bool {
         let user = rustix::process::geteuid();
         let is_image = env::var_os("GNATSD_USER").is_some();
         let is_own = |it: &Path| it.metadata().is_ok_and(|it| it.uid() == user.as_raw());
         let mut folders = store.ancestors().take_while(|it| *it != self.temporary);
-        user.is_root() && (self.of_service.is_none() || is_image || self.is_in_volume(store))
+        self.is_in_volume(store)
+            || user.is_root() && (self.of_service.is_none() || is_image)
             || folders.all(is_own) && parts(store).all(|it| is_own(&it))
     }
 
@@ -154,11 +159,23 @@ fn best<'a>(stores: impl Iterator<Item = &'a PathBuf>, member: Option<&str>) -> 
     let mut claimed = Vec::from_iter(stores.filter_map(|it| Some((claim(it, member)?, it))));
     let best = claimed.iter().map(|it| it.0).max();
     claimed.retain(|it| Some(it.0) == best);
-    // Several members on this machine were a cluster of their own, and none of them is this server.
-    if member.is_none() && best == Some(Claim::Former) && claimed.len() > 1 {
-        claimed.clear();
+    match (best, member) {
+        // Several members on this machine were a cluster, and none of them is this server.
+        (Some(Claim::Former), None) if claimed.len() > 1 => claimed.clear(),
+        (Some(Claim::Former), Some(_)) => claimed.retain(|it| is_first_to_inherit(it.1)),
+        _ => {}
     }
     Vec::from_iter(claimed.into_iter().map(|it| it.1))
+}
+
+/// Returns whether no other member on this machine has chosen the store of a single server. The
+/// store names its member only when the cluster is founded, so a lock lasts as long as the process.
+fn is_first_to_inherit(store: &Path) -> bool {
+    File::open(store).map_or(true, |directory| {
+        let is_taken = matches!(directory.try_lock(), Err(TryLockError::WouldBlock));
+        mem::forget(directory);
+        !is_taken
+    })
 }
 
 /// Returns the [`parts`] of a store for a command. Its directory can also have other files.

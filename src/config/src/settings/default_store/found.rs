@@ -112,6 +112,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn folder_has_the_name_of_its_member() {
+        let folder = own_folder(Path::new("/state"), Some("a/b"));
+        assert_eq!(folder, Path::new("/state/member-a%2Fb"));
+    }
+
+    #[test]
     fn member_knows_its_escaped_or_cut_name() {
         assert!(is_escaped("é.1", "%C3%A9%2E1"));
         assert!(is_escaped("long-name", "long~"));
