@@ -110,10 +110,9 @@ JOBS = [
             if grep Compiling <<<"$units"; then echo "$package is built again: see tests/features"; exit 1; fi
         done""", ("tests",)),
     Job("async-nats-build", COMPUTES, f"cargo test --no-run {ASYNC_NATS}", ("tests",)),
-    Job("async-nats", WAITS, f"GNATSD_TEST_ALL=1 cargo test {ASYNC_NATS} -- --skip failover", ("async-nats-build",),
-        PLACES),
-    # This test waits for minutes, so it leaves a place to others.
-    Job("async-failover", WAITS, f"cargo test {ASYNC_NATS} failover", ("async-nats-build",)),
+    Job("async-nats", WAITS, f"GNATSD_TEST_ALL=1 cargo test {ASYNC_NATS}", ("async-nats-build",), PLACES),
+    # This job judges pauses, so no other waiting job runs beside it.
+    Job("failover", WAITS, f"scripts/failover {SERVER}", ("release", "tools", "async-nats-build"), PLACES),
     Job("instructions", COMPUTES, "scripts/instructions", ("release", "tools")),
     Job("loom", COMPUTES, """
         export RUSTFLAGS="--cfg loom" CARGO_PROFILE_RELEASE_LTO=off
@@ -166,7 +165,6 @@ JOBS = [
         ("release", "tools")),
     suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",
           before=f"export AS_ONE_SERVER={SERVER}", server=f"{SUITES}/scenarios/cluster/as_one.py"),
-    script("failover", "failover"),
     script("browsers", "check-page", "websocket-browser"),
     # The pages need the newest nats-server, and not that of Debian.
     Job("pages", WAITS, f'PATH="$PWD/target/tools:$PATH" scripts/pages {SERVER}', ("release", "tools")),

@@ -4,7 +4,6 @@
 //! one that `GNATSD_UNDER_TEST` names.
 #![cfg(test)]
 
-mod failover;
 mod lame_duck;
 mod logins;
 mod messaging;
