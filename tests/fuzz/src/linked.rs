@@ -166,6 +166,7 @@ impl LinkedServer {
                 });
                 Some(LinkEvent::Answer(question.id, answer))
             }
+            LinkCommand::AwaitShards(id) => Some(LinkEvent::Answer(id, true)),
             LinkCommand::Pace(..)
             | LinkCommand::NameStream(..)
             | LinkCommand::Pause(..)

@@ -170,6 +170,7 @@ impl Broker {
             LinkCommand::Hold(..) | LinkCommand::NameStream(..) => {}
             LinkCommand::Ask(question) => self.questions.push(question),
             LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
+            LinkCommand::AwaitShards(_) => panic!("a server without routes waits for its shards"),
         }
     }
 

@@ -96,6 +96,17 @@ impl Engine {
         }
     }
 
+    /// Asks all shards to report the end of their present turns, and returns the number of this
+    /// roll call. A turn must follow.
+    pub fn plan_roll_call(&mut self) -> u64 {
+        self.parts.peers.plan_roll_call()
+    }
+
+    /// Returns the number of the last roll call that all shards have answered.
+    pub fn ended_roll_call(&self) -> u64 {
+        self.parts.peers.ended_roll_call()
+    }
+
     /// Sets or removes the name that traces show for the subscription of a stream.
     pub fn name_stream(&mut self, sid: &[u8], name: Option<Box<str>>) {
         self.deliveries.traces().name_stream(sid, name);

@@ -18,6 +18,7 @@ pub(crate) use crate::proto::gateway::{NameHash, name_hash};
 pub(crate) use clusters::Clusters;
 pub(crate) use new_interest::NewInterest;
 pub(crate) use wrapped::{WRAPPING_TIME, WrappedReplies};
+pub use wrapping::unwrapped;
 pub(crate) use wrapping::{Wrapped, wrapping_of};
 
 /// Options of the block `gateway` that do not belong to its port.

@@ -19,6 +19,11 @@ pub(crate) fn wrapping_of(cluster: &str, server_id: &str) -> Vec<u8> {
     .concat()
 }
 
+/// Returns a subject without its wrapping, if it has one.
+pub fn unwrapped(subject: &[u8]) -> &[u8] {
+    Wrapped::parse(subject).map_or(subject, |it| it.plain)
+}
+
 /// The parts of a wrapped subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wrapped<'a> {

@@ -10,9 +10,6 @@
 //! A link of the streams also receives its own messages and the status 503, and its answers are not
 //! mapped. It may use reserved reply subjects. With the reply subject `$JS.ACK.…@subject`, a
 //! message is routed by its published subject, but its receivers see `subject`.
-//!
-//! A link can *withdraw* a subscription: other servers learn of its end, but it still gets the
-//! messages that they have sent before. See [`WITHDRAWAL`].
 
 pub mod dead_letter;
 pub mod denials;
@@ -22,10 +19,6 @@ pub mod protocol;
 /// Number of taken bytes of all links from which [`LinkEvent::Taken`] must be reported at once.
 /// Smaller amounts may wait for the next [hand-over](self).
 pub const TAKEN_BYTES_UNREPORTED_MAX: usize = 64 << 10;
-
-/// Maximum in the UNSUB of a link that only [withdraws](self) the subscription. A further UNSUB
-/// ends it.
-pub const WITHDRAWAL: u64 = 999_999_999;
 
 /// Identifier of a link among those of its owner. It is never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -89,6 +82,10 @@ pub enum LinkCommand {
     /// Asks for one [hand-over](self), even an empty one, as soon as the interest
     /// version differs from this value.
     AwaitInterestChange(u64),
+    /// Asks for a [`LinkEvent::Answer`] with this id when each shard has ended its present turn.
+    /// Its messages so far are then with the links and in the lane to the routes, and it matches
+    /// later ones against all subscriptions that are confirmed by now.
+    AwaitShards(u64),
 }
 
 /// Question whether a message of a link would reach anybody.

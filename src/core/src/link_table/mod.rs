@@ -74,6 +74,8 @@ pub struct LinkTable<P: Port> {
     /// Links whose input has been taken since the last hand-over, and the sum of these bytes.
     taken: (Vec<ConnKey>, usize),
     questions: Vec<Question>,
+    /// Ids of the commands that wait for all shards, behind the numbers of their roll calls.
+    roll_calls: Vec<(u64, u64)>,
     /// Ids and reply subjects of the questions for other shards.
     searches: BTreeMap<u16, Vec<(u64, Address)>>,
     /// Inboxes that other shards have found, with the ids of their questions.
@@ -100,6 +102,7 @@ impl<P: Port> LinkTable<P> {
             awaited_writes: Vec::new(),
             taken: (Vec::new(), 0),
             questions: Vec::new(),
+            roll_calls: Vec::new(),
             searches: BTreeMap::new(),
             inboxes: Vec::new(),
             awaited_version: None,
@@ -189,6 +192,7 @@ impl<P: Port> LinkTable<P> {
             LinkCommand::NameStream(sid, name) => engine.name_stream(sid.as_bytes(), name),
             LinkCommand::Ask(question) => self.questions.push(question),
             LinkCommand::AwaitInterestChange(version) => self.awaited_version = Some(version),
+            LinkCommand::AwaitShards(id) => self.roll_calls.push((engine.plan_roll_call(), id)),
         }
         None
     }
@@ -348,6 +352,12 @@ impl<P: Port> LinkTable<P> {
         // The subscriptions of a moving connection are on no shard for a moment.
         if !engine.is_halted() {
             self.answer_questions(engine);
+        }
+        if !self.roll_calls.is_empty() {
+            let ended = engine.ended_roll_call();
+            let answered = self.roll_calls.extract_if(.., |it| it.0 <= ended);
+            self.events
+                .extend(answered.map(|it| LinkEvent::Answer(it.1, true)));
         }
         let version = engine.interest_version();
         let has_changed = self

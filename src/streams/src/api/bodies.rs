@@ -68,29 +68,80 @@ fn number(text: &[u8]) -> Option<i64> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-impl PullRequest {
-    /// Returns the header fields that tell a client the unused rest of the request.
-    pub fn pending_fields(&self) -> [(&'static str, u64); 2] {
+/// What a client has asked for and not got. Its library pulls again only when that is used up, or
+/// is given back by a status.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Credit {
+    pub(crate) messages: u64,
+    /// 0 if the client does not count bytes.
+    pub(crate) bytes: u64,
+}
+
+impl Credit {
+    /// The credit of a request for one message.
+    pub(crate) const ONE: Self = Self {
+        messages: 1,
+        bytes: 0,
+    };
+
+    /// Returns the credit of a pull with this body, which has not been checked.
+    pub(crate) fn of(body: &[u8]) -> Self {
+        PullRequest::read(body).map_or(Self::ONE, |it| it.credit())
+    }
+
+    /// Returns the header fields that give the credit back.
+    pub(crate) fn fields(self) -> [(&'static str, u64); 2] {
         [
-            ("Pending-Messages", self.batch as u64),
-            ("Pending-Bytes", self.max_bytes as u64),
+            ("Pending-Messages", self.messages),
+            ("Pending-Bytes", self.bytes),
         ]
+    }
+
+    pub(crate) fn max(self, other: Self) -> Self {
+        Self {
+            messages: self.messages.max(other.messages),
+            bytes: self.bytes.max(other.bytes),
+        }
+    }
+
+    /// Returns the sum of both. jnats ignores a status whose count does not fit 32 bits.
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            messages: (self.messages.saturating_add(other.messages)).min(i32::MAX as u64),
+            bytes: (self.bytes.saturating_add(other.bytes)).min(i64::MAX as u64),
+        }
+    }
+}
+
+impl PullRequest {
+    /// Returns the unused rest of the request.
+    pub(crate) fn credit(&self) -> Credit {
+        Credit {
+            messages: self.batch as u64,
+            bytes: self.max_bytes as u64,
+        }
+    }
+
+    #[inline]
+    fn read(body: &[u8]) -> Result<Self, ApiError> {
+        let body = body.trim_ascii();
+        let mut pull = PullRequest::default();
+        if body.starts_with(b"{") {
+            pull = parse_quickly(body)?;
+        } else {
+            pull.batch = number(body).unwrap_or(1);
+        }
+        pull.batch = pull.batch.max(1);
+        pull.max_bytes = pull.max_bytes.max(0);
+        Ok(pull)
     }
 
     /// Parses a pull, and checks it against the configuration of its consumer.
     pub fn parse(body: &[u8], config: &ConsumerConfig) -> Result<Self, String> {
         let bad = |reason: &str| status::bad_pull(reason.replace(char::is_control, " "));
         refuse!(config.is_push() => status::PUSH_BASED.into());
-        let body = body.trim_ascii();
-        let is_json = body.starts_with(b"{");
-        let mut pull = PullRequest::default();
-        if is_json {
-            pull = parse_quickly(body).map_err(|error| bad(&error.description))?;
-        } else {
-            pull.batch = number(body).unwrap_or(1);
-        }
-        pull.batch = pull.batch.max(1);
-        pull.max_bytes = pull.max_bytes.max(0);
+        let is_json = body.trim_ascii_start().starts_with(b"{");
+        let mut pull = Self::read(body).map_err(|error| bad(&error.description))?;
         pull.idle_heartbeat = pull.idle_heartbeat.max(0);
         if pull.expires < 0 {
             pull.expires = 1;

@@ -40,6 +40,7 @@ mod tests;
 mod time;
 
 pub use advisory::{Advisory, ConsumerEvent, Delivery, StreamEvent};
+pub(crate) use bodies::Credit;
 pub use bodies::{Ack, GetRequest, PullRequest, Ttl};
 pub(crate) use consumer::FEEDING_CONSUMERS;
 pub use consumer::{AckPolicy, ConsumerConfig, DeliverPolicy, PriorityPolicy, ReplayPolicy};

@@ -8,13 +8,13 @@ pub(crate) const HEARTBEAT: &str = "100 Idle Heartbeat";
 
 // For pull requests.
 pub(crate) const NO_MESSAGES: &str = "404 No Messages";
+/// With a [`Credit`](super::Credit), this is the only status after which all client libraries pull
+/// again at once, and report no error.
 pub(crate) const REQUEST_TIMEOUT: &str = "408 Request Timeout";
 pub(crate) const REQUESTS_PENDING: &str = "408 Requests Pending";
 pub(crate) const BATCH_COMPLETED: &str = "409 Batch Completed";
 pub(crate) const CONSUMER_DELETED: &str = "409 Consumer Deleted";
 pub(crate) const EXCEEDED_MAX_WAITING: &str = "409 Exceeded MaxWaiting";
-/// Client libraries send a new request after this status.
-pub(crate) const ASK_AGAIN: &str = "409 Leadership Change";
 pub(crate) const MESSAGE_EXCEEDS_MAX_BYTES: &str = "409 Message Size Exceeds MaxBytes";
 pub(crate) const PUSH_BASED: &str = "409 Consumer is push based";
 pub(crate) const SERVER_SHUTDOWN: &str = "409 Server Shutdown";

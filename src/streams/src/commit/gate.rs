@@ -69,7 +69,7 @@ pub(crate) struct Gate {
     next: Held,
     /// What tells clients of a lost leadership, until the next leader can serve them.
     farewells: Option<Box<Held>>,
-    /// Whether the stream still takes direct gets for its successor.
+    /// Whether the stream still takes input for its successor.
     is_relaying: bool,
     /// Number of the answers to requests so far.
     answer_count: u64,
@@ -163,7 +163,7 @@ impl Gate {
         self.farewells.is_some()
     }
 
-    /// Notes whether output can still follow from direct gets that are meant for a successor.
+    /// Notes whether a successor may still need input that this stream has taken.
     pub(crate) fn set_relaying(&mut self, is_relaying: bool) {
         self.is_relaying = is_relaying;
     }

@@ -68,7 +68,10 @@ pub(crate) const TICK: Nanos = 100 * MILLISECOND;
 const INVITATION_PERIOD: Nanos = 500 * MILLISECOND;
 
 /// Number of kinds of mail. Of each kind, only the newest message of a member waits.
-const MAIL_KINDS: u8 = 10;
+const MAIL_KINDS: u8 = 14;
+
+/// The first kind of the short mail that keeps its order with votes, and waits behind no entries.
+pub(crate) const URGENT_MAIL: u8 = 12;
 
 /// The needed index of a replica that must take the state of its leader, even an earlier one.
 const DIVERGED: u64 = u64::MAX;
@@ -287,7 +290,7 @@ impl Group {
         {
             let flow = match &body {
                 Body::Raft(it) if it.msg_type == MessageType::MsgAppend => Some(self.id),
-                Body::Mail(_) => Some(!self.id),
+                Body::Mail(it) if it.first() < Some(&URGENT_MAIL) => Some(!self.id),
                 _ => None,
             };
             let bytes = Envelope {

@@ -33,8 +33,8 @@ pub(crate) struct OwnerState {
     /// Term and index of its state, which a retired id leaves behind. `None` while it loads.
     pub(crate) position: Option<LogPosition>,
     pub(crate) catch_up: Option<CatchUpState>,
-    /// Whether it keeps reads for a successor that does not serve yet.
-    pub(crate) relays_reads: bool,
+    /// Whether it keeps the input of the stream for a successor.
+    pub(crate) is_relaying: bool,
 }
 
 /// The progress of a running catch-up.
@@ -93,8 +93,8 @@ impl Group {
         self.owner = state;
     }
 
-    pub(crate) fn relays_reads(&self) -> bool {
-        self.owner.relays_reads
+    pub(crate) fn is_relaying(&self) -> bool {
+        self.owner.is_relaying
     }
 
     #[inline]
@@ -342,6 +342,12 @@ impl Group {
             .into_iter()
             .map(|((_, member), bytes)| (member, bytes))
             .collect()
+    }
+
+    /// Returns the waiting messages of one kind.
+    pub(crate) fn take_mail_of(&mut self, kind: u8) -> Vec<(Member, Bytes)> {
+        let taken = self.mail.extract_if(.., |key, _| key.0 == kind);
+        taken.map(|((_, member), bytes)| (member, bytes)).collect()
     }
 
     /// Treats the whole log as committed. Only a rescue may do that.

@@ -75,7 +75,7 @@ impl Consumer {
             let next = self.cursor.initial().first().map_or(u64::MAX, |it| *it);
             self.acks.missing_mut().pass_returned(next);
         }
-        self.poll_interest(now);
+        self.poll_interest(context);
         self.time_out(context);
         match &mut self.mode {
             Mode::Pull(pulls) => pulls.run_timers(

@@ -10,6 +10,7 @@
 //! | `missing.rs` | its lost messages |
 //! | `deaths.rs`, `dead_letters.rs` | its dead messages, and sending their copies |
 //! | `push.rs`, `pulls.rs`, `interest.rs`, `outlet.rs` | its receivers, and the way to them |
+//! | `inboxes.rs`, `handover.rs` | its pulling clients across a reconnect, and across two leaders |
 //! | `withheld.rs` | the messages that it must not push |
 
 mod acks;
@@ -19,6 +20,8 @@ mod cursor;
 mod dead_letters;
 mod deaths;
 mod deliver;
+mod handover;
+mod inboxes;
 mod interest;
 mod jobs;
 mod missing;
@@ -30,7 +33,7 @@ mod table;
 mod timer;
 mod withheld;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -41,7 +44,7 @@ pub(crate) use self::context::Context;
 use self::cursor::Cursor;
 use self::dead_letters::Sender;
 use self::outlet::Outlet;
-use self::pulls::Pulls;
+use self::pulls::{Pulls, pull_bytes};
 use self::push::Push;
 use self::storing::Storing;
 pub(crate) use self::table::{Consumers, Need};
@@ -55,7 +58,7 @@ use crate::api::{
 };
 use crate::files::ConsumerDefinition;
 use crate::format::{Position, Progress, Runs, SEQUENCE_MAX, Unacknowledged};
-use crate::interface::{LinkId, Mutant, Nanos, Narrowing};
+use crate::interface::{Mutant, Nanos, Narrowing};
 use crate::links::{Address, Purpose, protocol};
 use crate::runtime::{NEVER, Runtime, until};
 use crate::services::Allowance;
@@ -183,8 +186,8 @@ impl Consumer {
     /// Returns the approximate memory of the consumer in bytes.
     #[inline]
     fn state_bytes(&self) -> u64 {
-        let pulls = (self.receiver_count() * self.pull_bytes_max) as u64;
-        pulls
+        let inboxes = self.pulls().map_or(0, |it| it.inboxes().state_bytes());
+        (self.receiver_count() * self.pull_bytes_max + inboxes) as u64
             + self.definition_bytes
             + self.acks.state_bytes()
             + 16 * self.cursor.initial().len() as u64
@@ -422,7 +425,19 @@ impl Consumer {
             .adapt_to(retention);
     }
 
+    fn pulls(&self) -> Option<&Pulls> {
+        match &self.mode {
+            Mode::Push(_) => None,
+            Mode::Pull(pulls) => Some(pulls),
+        }
+    }
+
     /// Returns the number of subjects whose subscribers matter to the consumer.
+    fn subject_count(&self) -> usize {
+        self.receiver_count() + self.pulls().map_or(0, |it| it.inboxes().watched_count())
+    }
+
+    /// Returns the number of deliver subjects or waiting requests.
     fn receiver_count(&self) -> usize {
         match &self.mode {
             Mode::Push(_) => 1,
@@ -454,13 +469,21 @@ impl Consumer {
         }
     }
 
-    fn poll_interest(&mut self, now: Nanos) {
+    /// Asks again, because subscriptions have changed. A pull waits without a question.
+    fn check_interest(&mut self, last: u64, context: &Context) {
+        match &mut self.mode {
+            Mode::Push(push) => push.ask(&self.definition.config, context, last),
+            Mode::Pull(pulls) => pulls.inboxes_mut().ask(context),
+        }
+    }
+
+    fn poll_interest(&mut self, context: &Context) {
         if self.is_in_use() {
-            self.active_at = now;
+            self.active_at = context.now();
         }
         match &mut self.mode {
-            Mode::Push(push) => push.poll_interest(now),
-            Mode::Pull(pulls) => pulls.poll_interest(),
+            Mode::Push(push) => push.poll_interest(context.now()),
+            Mode::Pull(pulls) => pulls.poll_interest(&mut self.outlet, context),
         }
     }
 
@@ -471,7 +494,7 @@ impl Consumer {
         for _ in 0..1 + usize::from(self.is_asking()) {
             self.ask(usize::MAX, store.last(), context);
             until(|| {
-                self.poll_interest(context.now());
+                self.poll_interest(context);
                 (!self.is_asking()).then_some(())
             })
             .await;
@@ -538,7 +561,7 @@ impl Consumer {
         let request = PullRequest::parse(message.payload, self.config());
         let denials = Denials::parse(message.headers).map(Box::new);
         let denied_bytes = denials.as_ref().map_or(0, |it| it.memory_bytes());
-        let work = self.receiver_count() + self.config().priority_groups.len() + denied_bytes / 8;
+        let work = self.subject_count() + self.config().priority_groups.len() + denied_bytes / 8;
         context.runtime().pace(work).await;
         self.active_at = context.now();
         self.time_out(context);
@@ -553,7 +576,15 @@ impl Consumer {
         if self.receiver_count() == 0 {
             self.pull_bytes_max = 0;
         }
-        self.pull_bytes_max = self.pull_bytes_max.max(256 + reply.len() + denied_bytes);
+        self.pull_bytes_max = self
+            .pull_bytes_max
+            .max(pull_bytes(reply, denials.as_deref()));
+        if let Mode::Pull(pulls) = &mut self.mode
+            && pulls.inboxes().state_bytes() > 0
+            && context.is_overdrawn()
+        {
+            *pulls.inboxes_mut() = Default::default();
+        }
         let is_backed_up = context.links().is_backed_up(self.outlet.link())
             || (self.is_in_use() && context.is_overdrawn());
         let status = match (&request, &mut self.mode) {
@@ -812,31 +843,6 @@ impl Consumer {
         self.disconnect(status::CONSUMER_DELETED, context);
     }
 
-    /// Lets all pulls ask again, also those whose last answers are in the `dropped` output of a
-    /// reign.
-    fn resign(&mut self, dropped: &BTreeMap<LinkId, Vec<u8>>, context: &mut Context) {
-        let unsent = std::mem::take(self.outlet.buffer());
-        if let Mode::Pull(pulls) = &mut self.mode {
-            pulls.end_all(status::ASK_AGAIN, &mut self.outlet);
-            let told = self.outlet.buffer().clone();
-            let mut told = BTreeSet::from_iter(protocol::subjects_in(&told));
-            let lost = self
-                .outlet
-                .link()
-                .and_then(|it| dropped.get(&it))
-                .into_iter()
-                .chain([&unsent]);
-            for subject in lost
-                .flat_map(|it| protocol::subjects_in(it))
-                .chain(pulls.busy_subject(context.now()))
-                .filter(|it| told.insert(it))
-            {
-                protocol::status(self.outlet.buffer(), subject, status::ASK_AGAIN, &[]);
-            }
-        }
-        self.outlet.close(context);
-    }
-
     /// Ends all waiting requests with a status, and closes the link.
     fn disconnect(&mut self, status: &str, context: &mut Context) {
         match &mut self.mode {
@@ -861,7 +867,7 @@ impl Consumer {
                 || change.removes(subject.as_bytes())
                 || change.removes(in_domain.as_bytes())
             {
-                return pulls.end_all(status::ASK_AGAIN, &mut self.outlet);
+                return pulls.end_all(status::REQUEST_TIMEOUT, &mut self.outlet);
             }
             context.runtime().pace(subject.len()).await;
         }

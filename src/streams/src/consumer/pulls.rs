@@ -1,17 +1,18 @@
 //! The waiting requests of a pull consumer, which are served in turns.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use gnatsd_core::link::denials::Denials;
 
 use super::Context;
+use super::inboxes::{Inbox, Inboxes};
 use super::interest::Interest;
 use super::outlet::Outlet;
 use crate::api::{
-    ConsumerConfig, ConsumerEvent, MILLISECOND, PriorityGroupInfo, PriorityPolicy, PullRequest,
-    Time, status,
+    ConsumerConfig, ConsumerEvent, Credit, MILLISECOND, PriorityGroupInfo, PriorityPolicy,
+    PullRequest, Time, status,
 };
-use crate::format::{Position, Record};
+use crate::format::{Position, Reader, Record, put_all, put_bytes};
 use crate::interface::{Nanos, Receivers};
 use crate::links::protocol;
 use crate::runtime::NEVER;
@@ -23,9 +24,6 @@ const PIN_BYTES_MAX: usize = 32;
 /// Shortest time between two checks of all requests for subscribers.
 const CHECK_PERIOD_MIN: Nanos = 100 * MILLISECOND;
 
-/// Time after its last message for which a client that repeats its pulls counts as pulling.
-const BUSY_FOR: Nanos = 1000 * MILLISECOND;
-
 /// A waiting pull request.
 pub(super) struct Pull {
     reply: Box<[u8]>,
@@ -35,12 +33,12 @@ pub(super) struct Pull {
     denied_sequence: u64,
     /// The parsed request. Its `batch` and `max_bytes` are reduced with each delivery.
     request: PullRequest,
+    /// The whole request, before any delivery.
+    asked: Credit,
     expires_at: Nanos,
     /// Time of the request, or of its last message or heartbeat.
     sent_at: Nanos,
     has_messages: bool,
-    /// Whether the previous request had the same reply subject.
-    is_repeated: bool,
     interest: Interest,
 }
 
@@ -64,8 +62,51 @@ impl Pull {
 
     /// Sends a status with the unused rest of the request.
     fn end(&self, status: &str, outlet: &mut Outlet) {
-        let rest = self.request.pending_fields();
+        let rest = self.request.credit().fields();
         protocol::status(outlet.buffer(), &self.reply, status, &rest);
+    }
+
+    fn has_heartbeats(&self) -> bool {
+        self.request.idle_heartbeat > 0
+    }
+
+    /// Takes what is kept of a request that ends.
+    fn take_inbox(&mut self, now: Nanos) -> (Box<[u8]>, Inbox) {
+        let interest = std::mem::take(&mut self.interest);
+        let inbox = Inbox::new(self.asked, interest, self.has_heartbeats(), now);
+        (std::mem::take(&mut self.reply), inbox)
+    }
+
+    /// Appends the request for the next leader, whose clock has another start.
+    fn encode(&self, now: Nanos, out: &mut Vec<u8>) {
+        let denials = self.denials.as_ref().map(|it| it.mark(b""));
+        put_bytes(out, &self.reply);
+        put_bytes(out, &denials.unwrap_or_default());
+        put_bytes(out, &serde_json::to_vec(&self.request).unwrap_or_default());
+        let left = match self.expires_at {
+            NEVER => NEVER,
+            end => (end - now).max(0),
+        };
+        put_all(out, &[self.asked.messages, self.asked.bytes]);
+        put_all(out, &[left, now - self.sent_at].map(Nanos::unsigned_abs));
+        out.push(self.has_messages.into());
+    }
+
+    fn decode(reader: &mut Reader, now: Nanos) -> Option<Self> {
+        Some(Self {
+            reply: reader.bytes()?.into(),
+            denials: Denials::parse(reader.bytes()?).map(Box::new),
+            denied_sequence: 0,
+            request: serde_json::from_slice(reader.bytes()?).ok()?,
+            asked: Credit {
+                messages: reader.number()?,
+                bytes: reader.number()?,
+            },
+            expires_at: now.saturating_add_unsigned(reader.number()?),
+            sent_at: now.saturating_sub_unsigned(reader.number()?),
+            has_messages: reader.flag()?,
+            interest: Interest::default(),
+        })
     }
 }
 
@@ -82,8 +123,7 @@ struct Pin {
 pub(super) struct Pulls {
     /// The requests by their priorities, and then in the order of their turns.
     waiting: VecDeque<Pull>,
-    /// The request that was filled last. The next one often has the same reply subject.
-    filled: Option<Pull>,
+    inboxes: Inboxes,
     /// No request expires or needs a heartbeat before this time.
     due: Nanos,
     /// When all requests were last checked for subscribers, or the first one arrived.
@@ -97,6 +137,11 @@ fn group(config: &ConsumerConfig) -> &str {
     config.priority_groups.first().map_or("", String::as_str)
 }
 
+/// Returns the approximate memory of a waiting request.
+pub(super) fn pull_bytes(reply: &[u8], denials: Option<&Denials>) -> usize {
+    256 + reply.len() + denials.map_or(0, Denials::memory_bytes)
+}
+
 impl Pulls {
     pub(super) fn count(&self) -> usize {
         self.waiting.len()
@@ -107,15 +152,64 @@ impl Pulls {
         self.waiting.front()
     }
 
-    /// Returns the reply subjects of the waiting requests.
-    pub(super) fn waiting_subjects(&self) -> impl Iterator<Item = &[u8]> {
-        self.waiting.iter().map(Pull::reply)
+    pub(super) fn inboxes(&self) -> &Inboxes {
+        &self.inboxes
     }
 
-    /// Returns the reply subject of a client whose next request is probably on its way.
-    pub(super) fn busy_subject(&self, now: Nanos) -> Option<&[u8]> {
-        let is_busy = |it: &&Pull| it.is_repeated && now < it.sent_at + BUSY_FOR;
-        self.filled.as_ref().filter(is_busy).map(Pull::reply)
+    pub(super) fn inboxes_mut(&mut self) -> &mut Inboxes {
+        &mut self.inboxes
+    }
+
+    /// Returns the subjects whose clients may wait for this consumer, each with a credit that lets
+    /// it pull again.
+    pub(super) fn credits(&self, now: Nanos) -> BTreeMap<&[u8], Credit> {
+        let mut credits = BTreeMap::<_, Credit>::new();
+        for pull in &self.waiting {
+            let sum = credits.entry(pull.reply()).or_default();
+            *sum = sum.plus(pull.request.credit());
+        }
+        // Deliveries and further requests can be on their way.
+        let whole = self.waiting.iter().map(|it| (it.reply(), it.asked));
+        for (subject, credit) in whole.chain(self.inboxes.credits(now)) {
+            let most = credits.entry(subject).or_default();
+            *most = most.max(credit);
+        }
+        credits
+    }
+
+    /// Appends the pin, the requests and the inboxes for the next leader.
+    pub(super) fn encode(&self, now: Nanos, out: &mut Vec<u8>) {
+        out.push(self.pin.is_some().into());
+        if let Some(pin) = &self.pin {
+            put_bytes(out, pin.id.as_bytes());
+            put_all(out, &[pin.since, pin.seen_at].map(|it| now.abs_diff(it)));
+        }
+        put_all(out, &[self.count() as u64]);
+        self.waiting.iter().for_each(|it| it.encode(now, out));
+        self.inboxes.encode(out);
+    }
+
+    /// Goes on with what the previous leader has [encoded](Self::encode). Returns the approximate
+    /// memory of its largest request.
+    pub(super) fn take_over(&mut self, reader: &mut Reader, context: &Context) -> Option<usize> {
+        let now = context.now();
+        if reader.flag()? {
+            self.pin = Some(Pin {
+                id: reader.text()?.to_owned(),
+                since: now.saturating_sub_unsigned(reader.number()?),
+                seen_at: now.saturating_sub_unsigned(reader.number()?),
+            });
+        }
+        let mut bytes_max = 0;
+        for _ in 0..reader.number()? {
+            let pull = Pull::decode(reader, now)?;
+            bytes_max = bytes_max.max(pull_bytes(&pull.reply, pull.denials.as_deref()));
+            self.push(pull, now);
+        }
+        while !reader.0.is_empty() {
+            self.inboxes.take_over(reader, context)?;
+        }
+        Some(bytes_max)
     }
 
     /// Adds a pull request to the waiting ones, or returns the status that refuses it. `available`
@@ -155,12 +249,9 @@ impl Pulls {
         }
         request.group = String::new();
         request.id = request.id.chars().take(PIN_BYTES_MAX).collect();
-        let known = self
-            .waiting
-            .back()
-            .into_iter()
-            .chain(&self.filled)
-            .find(|pull| *pull.reply == *reply);
+        let (has_heartbeats, max_waiting) = (request.idle_heartbeat > 0, config.max_waiting);
+        let known = (self.inboxes).note_request(reply, has_heartbeats, max_waiting as _, context);
+        let previous = self.waiting.back().filter(|pull| *pull.reply == *reply);
         let pull = Pull {
             reply: reply.into(),
             denials,
@@ -170,21 +261,24 @@ impl Pulls {
             } else {
                 now.saturating_add(request.expires)
             },
+            asked: request.credit(),
             request,
             sent_at: now,
             has_messages: false,
-            is_repeated: known.is_some(),
-            interest: known
-                .map(|pull| pull.interest.inherit(context))
-                .unwrap_or_default(),
+            interest: previous.map_or(known, |pull| pull.interest.inherit(context)),
         };
+        self.push(pull, now);
+        Ok(())
+    }
+
+    fn push(&mut self, pull: Pull, now: Nanos) {
         if self.waiting.is_empty() {
             self.checked_at = now;
         }
         self.due = self.due.min(pull.due());
         self.has_no_wait |= pull.request.no_wait;
+        self.needs_poll |= pull.interest.has_receivers() == Some(false);
         self.enqueue(pull);
-        Ok(())
     }
 
     /// Puts a request behind all that have the same priority or a lower number.
@@ -206,14 +300,26 @@ impl Pulls {
 
     pub(super) fn is_asking(&self) -> bool {
         self.needs_poll && self.waiting.iter().any(|pull| pull.interest.is_asking())
+            || self.inboxes.is_asking()
     }
 
-    /// Takes the answers that have arrived, and drops the requests whose inbox has no subscriber.
-    pub(super) fn poll_interest(&mut self) {
+    /// Takes the answers that have arrived. Of a request without a subscriber, only its inbox is
+    /// kept, because its client may reconnect.
+    pub(super) fn poll_interest(&mut self, outlet: &mut Outlet, context: &Context) {
+        let now = context.now();
+        if self.inboxes.poll(outlet.buffer(), now) {
+            // The credit that the client gets back at its return stands for its requests, too.
+            self.ask(usize::MAX, context, 0);
+        }
         if std::mem::take(&mut self.needs_poll) {
             self.waiting.retain_mut(|pull| {
                 self.needs_poll |= pull.interest.poll();
-                pull.interest.has_receivers() != Some(false)
+                let is_absent = pull.interest.has_receivers() == Some(false);
+                if is_absent {
+                    let (subject, inbox) = pull.take_inbox(now);
+                    self.inboxes.note_doubtful(subject, inbox, context);
+                }
+                !is_absent
             });
         }
     }
@@ -305,7 +411,9 @@ impl Pulls {
             }
         }
         if pull.request.batch == 0 {
-            self.filled = self.waiting.pop_front();
+            let (subject, inbox) = pull.take_inbox(now);
+            self.inboxes.note_filled(subject, inbox);
+            self.waiting.pop_front();
         } else if self.count() > 1
             && let Some(pull) = self.waiting.pop_front()
         {
@@ -349,10 +457,15 @@ impl Pulls {
             self.checked_at = now;
             self.ask(usize::MAX, context, 0);
         }
+        self.inboxes.forget_old(now);
         if self.due <= now {
             self.waiting.retain_mut(|pull| {
                 if pull.expires_at <= now {
                     pull.end(status::REQUEST_TIMEOUT, outlet);
+                    if pull.has_heartbeats() {
+                        let (subject, inbox) = pull.take_inbox(now);
+                        self.inboxes.note_doubtful(subject, inbox, context);
+                    }
                 } else if pull.due() <= now {
                     pull.sent_at = now;
                     pull.interest.ask(context, &pull.reply, Receivers::Any, 0);
@@ -372,6 +485,7 @@ impl Pulls {
         self.due
             .min(self.pin_end(config))
             .min(self.next_check(config))
+            .min(self.inboxes.next_timer())
     }
 
     /// Returns when the requests are checked, so that those of lost clients keep no consumer alive.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use super::board::{Board, Row};
 use super::deliver::{Scratch, Wait};
-use super::{Consumer, ConsumerId, Context, Duty, Mode};
+use super::{Consumer, ConsumerId, Context, Duty};
 use crate::api::{
-    ConsumerConfig, ConsumerEvent, Delivery, Retention, SECOND, StreamConfig, covers, status,
+    ConsumerConfig, ConsumerEvent, Credit, Delivery, Retention, SECOND, StreamConfig, covers,
+    status,
 };
 use crate::format::{Batch, Runs};
 use crate::interface::{LinkId, Nanos, Narrowing};
@@ -83,7 +84,7 @@ pub(crate) struct Consumers {
     is_any_overtaken: bool,
     /// Unacknowledged deliveries whose messages were removed, with the names of their consumers.
     removals: Vec<(String, Delivery)>,
-    /// Number of deliver subjects and waiting pull requests.
+    /// Number of deliver subjects, waiting pull requests and watched inboxes.
     receivers: usize,
     /// Approximate memory of the consumers when each was last served.
     state_bytes: u64,
@@ -451,16 +452,14 @@ impl Consumers {
         }
     }
 
-    /// Returns the reply subjects of the pulls that wait, or that a busy client is about to repeat.
-    pub(crate) fn pull_subjects(&self, now: Nanos) -> impl Iterator<Item = &[u8]> {
-        let pulls = self
-            .names
-            .values()
-            .filter_map(|id| match &self.get(*id).mode {
-                Mode::Pull(pulls) => Some(pulls),
-                Mode::Push(_) => None,
-            });
-        pulls.flat_map(move |it| it.waiting_subjects().chain(it.busy_subject(now)))
+    /// Returns the subjects of all clients that may wait for a pull, each with its credit.
+    pub(crate) fn credits(&self, now: Nanos) -> impl Iterator<Item = (&[u8], Credit)> {
+        (self.names.values()).flat_map(move |id| self.get(*id).credits(now))
+    }
+
+    /// Forgets all pulls without a status, because the next leader has them.
+    pub(crate) fn forget_pulls(&mut self) {
+        self.change_all(|_, consumer| consumer.forget_pulls());
     }
 
     /// Starts the time in which the consumers of mirrors and sources may return.
@@ -577,6 +576,15 @@ impl Consumers {
         }
     }
 
+    /// Ends the subscriptions of all consumers.
+    pub(crate) fn unsubscribe(&mut self, context: &mut Context) {
+        if self.link.take().is_some() {
+            for (id, slot) in &self.slots {
+                slot.consumer.set_subscriptions(*id, false, context);
+            }
+        }
+    }
+
     /// Ends the subscriptions and the waiting requests of all consumers.
     ///
     /// This relies on no list or count of the table, so it also works after a panic.
@@ -589,10 +597,9 @@ impl Consumers {
     /// Ends all consumers here, because another replica may serve them. Their clients get only the
     /// status that lets them ask again.
     pub(crate) fn resign(&mut self, dropped: &BTreeMap<LinkId, Vec<u8>>, context: &mut Context) {
-        self.link = None;
-        for (id, mut slot) in self.take().slots {
+        self.unsubscribe(context);
+        for mut slot in self.take().slots.into_values() {
             slot.consumer.resign(dropped, context);
-            slot.consumer.close(id, context);
         }
     }
 
@@ -722,13 +729,10 @@ impl Consumers {
         }
     }
 
-    /// Asks again for the subscribers of all deliver subjects. A pull waits without a question,
-    /// because its client may reconnect before the next message.
+    /// Asks again for the subscribers of all deliver subjects and watched inboxes.
     pub(crate) fn ask_all(&mut self, store: &Store, context: &Context) {
         for (id, slot) in &mut self.slots {
-            if slot.consumer.config().is_push() {
-                slot.consumer.ask(1, store.last(), context);
-            }
+            slot.consumer.check_interest(store.last(), context);
             if slot.consumer.is_asking() && !std::mem::replace(&mut slot.is_blocked, true) {
                 self.blocked.push(*id);
             }
@@ -801,7 +805,7 @@ impl Consumers {
                 self.unwritten.insert(id);
                 self.is_any_overtaken |= consumer.is_overtaken;
             }
-            self.receivers -= std::mem::replace(&mut slot.receivers, consumer.receiver_count());
+            self.receivers -= std::mem::replace(&mut slot.receivers, consumer.subject_count());
             self.receivers += slot.receivers;
             self.state_bytes -= std::mem::replace(&mut slot.state_bytes, consumer.state_bytes());
             self.state_bytes += slot.state_bytes;

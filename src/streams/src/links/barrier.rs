@@ -1,7 +1,33 @@
-//! The wait until a member has its copy of each request that was sent before.
+//! The waits until a member has its copy of each message that was sent before.
 
-use super::{Links, Ping};
-use crate::interface::LinkId;
+use super::{Links, PendingAnswer, Ping};
+use crate::interface::{LinkCommand, LinkId};
+
+/// A PING on some links, and then the end of the present turn of each shard.
+///
+/// After it, all servers and shards go by the present subscriptions of these links. No shard of
+/// this server still has a message that it has matched before.
+pub(crate) struct Flush {
+    pings: Vec<Ping>,
+    shards: Option<PendingAnswer>,
+}
+
+impl Flush {
+    pub(crate) fn start(links: &Links, of: impl IntoIterator<Item = LinkId>) -> Self {
+        Self {
+            pings: of.into_iter().map(|it| links.ping(it)).collect(),
+            shards: None,
+        }
+    }
+
+    /// Returns whether the flush has ended. If not, the current task is woken when it may have.
+    pub(crate) fn has_ended(&mut self, links: &Links) -> bool {
+        links.wake_on_room();
+        let ask = || links.await_answer(LinkCommand::AwaitShards);
+        self.pings.iter().all(|it| links.is_confirmed(*it))
+            && self.shards.get_or_insert_with(ask).get().is_some()
+    }
+}
 
 /// A fence on the routes, and then a PING on the link for requests.
 pub(crate) struct Barrier {

@@ -8,10 +8,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use gnatsd_core::link::WITHDRAWAL;
 use gnatsd_core::link::members::LATE_MARK;
 
-pub(crate) use self::barrier::Barrier;
+pub(crate) use self::barrier::{Barrier, Flush};
 use self::fences::Fences;
 use crate::interface::{
     LinkCommand, LinkId, Pacing, Question, Receivers, RouteCommand, TAKEN_BYTES_UNREPORTED_MAX,
@@ -53,7 +52,7 @@ pub(crate) enum Purpose {
 
 impl Purpose {
     /// All values in their order.
-    const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Api,
         Self::Publish,
         Self::DirectGet,
@@ -414,12 +413,6 @@ impl Links {
         self.send(link, format!("UNSUB {}\r\n", address.sid()).into());
     }
 
-    /// Ends a subscription for the other servers. Their earlier messages still arrive.
-    pub(crate) fn withdraw(&self, link: LinkId, address: Address) {
-        let sid = address.sid();
-        self.send(link, format!("UNSUB {sid} {WITHDRAWAL}\r\n").into());
-    }
-
     pub(crate) fn ping(&self, link: LinkId) -> Ping {
         self.send(link, b"PING\r\n".into());
         let count = |link: &mut Link| {
@@ -543,6 +536,18 @@ impl Links {
         if !self.is_open(link) {
             return Rc::new(Cell::new(Some((false, self.interest_version()))));
         }
+        self.await_answer(|id| {
+            LinkCommand::Ask(Question {
+                id,
+                link,
+                subject: subject.into(),
+                receivers,
+            })
+        })
+    }
+
+    /// Sends a command with the id of its answer, which wakes the current task.
+    fn await_answer(&self, command: impl FnOnce(u64) -> LinkCommand) -> PendingAnswer {
         let id = self.runtime.next_id();
         let answer = PendingAnswer::default();
         self.state.change(|state| {
@@ -550,12 +555,7 @@ impl Links {
                 .questions
                 .insert(id, (self.runtime.task(), answer.clone()));
         });
-        self.command(LinkCommand::Ask(Question {
-            id,
-            link,
-            subject: subject.into(),
-            receivers,
-        }));
+        self.command(command(id));
         answer
     }
 

@@ -166,9 +166,11 @@ impl Reception {
                             }
                         })
         });
-        let is_relayed = |id| groups.get(id).is_some_and(|it| it.relays_reads());
+        // A stepdown is answered at once, and not by the stream.
+        let is_stepdown = || call.split(|it| *it == b'.').nth(1) == Some(b"LEADER");
+        let is_relayed = |id| groups.get(id).is_some_and(|it| it.is_relaying()) && !is_stepdown();
         let own = match existing {
-            Some(entry) if is_relayed(entry.id) && caller.is_read() => Some(Verdict::Stream),
+            Some(entry) if is_relayed(entry.id) => Some(Verdict::Stream),
             Some(entry) => holdings
                 .serving_task(entry.id, groups)
                 .map(|_| Verdict::Stream),

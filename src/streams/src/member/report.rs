@@ -294,7 +294,9 @@ impl Agent {
             has_company: self.catalogue_replica.id() != 0 || !view.members.is_empty(),
             is_guest: self.catalogue_replica.is_guest(),
             groups: groups.count() as u64,
-            handovers: groups.awake().filter(|it| it.is_stepping_down()).count() as u64,
+            handovers: (groups.awake())
+                .filter(|it| it.is_stepping_down() || it.is_relaying())
+                .count() as u64,
             takeover: self.catalogue_replica.takeover().status(),
             founding,
             conflicts: conflicts

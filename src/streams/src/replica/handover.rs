@@ -1,37 +1,45 @@
-//! The time between a reign that ends in order and the next one.
+//! The old leader in a planned handover, from its last commit until its successor has the
+//! [`Relay`]. `succession.rs` has the other side.
 //!
-//! The old leader keeps the reads and the ends of its pulls until its successor serves.
-//! The old leader starts no disk job meanwhile, because the gets would wait for that job.
+//! | step | old leader | successor |
+//! | --- | --- | --- |
+//! | 1 | ends its reign, stays subscribed, and sends an *offer* | |
+//! | 2 | | is elected, subscribes, and sends a *claim* when all servers know that |
+//! | 3 | takes what was sent only to it, unsubscribes, and sends the relay | |
+//! | 4 | | takes its own copies of that input, and starts to serve |
+//!
+//! The old leader starts no disk job meanwhile, because its successor would wait for that job.
 
 use super::home::Home;
+use super::mail::{self, CLAIM, Mail, OFFER, PULLS_ENDED, RELAYED};
 use crate::api::{MILLISECOND, SECOND};
-use crate::interface::Nanos;
-use crate::links::Ping;
-use crate::links::protocol::Message;
-use crate::services::Caller;
+use crate::interface::{Member, Nanos};
+use crate::links::Flush;
 use crate::stream::{Relay, Stream};
 
-/// Longest time from the start of a handover until the gets are passed on. It covers both steps of
-/// a stepdown, and the successor's wait for the routes.
+/// Longest time from the end of a reign until its relay is given up. It covers the election, and
+/// the waits of both leaders for the routes.
 const TIME_MAX: Nanos = 5 * SECOND;
 
-/// Time between two looks at the log and the link.
+/// Time between two looks at the log and the mail.
 pub(super) const POLL_PERIOD: Nanos = 2 * MILLISECOND;
 
 /// How far a handover is.
-#[derive(Clone, Copy)]
 enum Phase {
-    /// No successor serves yet.
+    /// No successor has claimed the relay.
     Vacant,
-    /// After this PING, this member knows the subscriptions of the successor.
-    Meeting(Ping),
-    /// After this PING, no further get arrives.
-    Parting(Ping),
+    /// After this flush, each further message also reaches the successor.
+    Meeting(Member, Flush),
+    /// After this flush, no further message arrives.
+    Parting(Member, Flush),
+    Sent,
+    TakenOver,
 }
 
 /// A handover of this replica.
 pub(super) struct Handover {
-    /// The term of the reign that ends.
+    /// The reign that has ended, and its term.
+    reign: u64,
     term: u64,
     deadline: Nanos,
     phase: Phase,
@@ -39,58 +47,87 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    /// Starts a handover. The stream must still have its own subscriptions.
+    /// Ends a reign whose changes are all committed.
     pub(super) fn start(stream: &mut Stream, home: &Home) -> Self {
-        let config = stream.contents().config().clone();
-        stream.gate().set_relaying(true);
+        let reign = home.view().reign;
+        home.send_to_all(&mail::about(OFFER, &[reign]));
+        let term = home.group.borrow().term();
         Self {
-            term: home.group.borrow().term(),
+            reign,
+            term,
             deadline: home.now() + TIME_MAX,
             phase: Phase::Vacant,
-            relay: Relay::open(&config, &home.account, stream.gate()),
+            relay: stream.hand_over(),
         }
     }
 
-    pub(super) fn hold(&mut self, get: Message, home: &Home) {
-        self.relay.hold(get, &home.account);
+    pub(super) fn relay(&mut self) -> &mut Relay {
+        &mut self.relay
     }
 
-    pub(super) fn hold_request(&mut self, caller: &Caller) {
-        self.relay.hold_request(caller);
+    fn read_mail(&mut self, home: &Home) {
+        for kind in [CLAIM, PULLS_ENDED] {
+            let all = home.group.borrow_mut().take_mail_of(kind);
+            for (member, bytes) in all {
+                match (Mail::decode(&bytes), &self.phase) {
+                    (Some(Mail::Claim(reign)), Phase::Vacant) if reign == self.reign => {
+                        self.phase = Phase::Meeting(member, home.account.flush());
+                    }
+                    (Some(Mail::Claim(reign)), _) => refuse_claim(member, reign, home),
+                    (Some(Mail::PullsEnded(reigns)), _) if reigns.contains(&self.reign) => {
+                        self.phase = Phase::TakenOver;
+                    }
+                    _ => {}
+                }
+            }
+        }
     }
 
-    /// Returns whether no successor serves yet.
-    pub(super) fn is_vacant(&self) -> bool {
-        matches!(self.phase, Phase::Vacant)
-    }
-
-    /// Does the steps that are due after the reign. Returns whether the handover must end.
+    /// Does the steps that are due. The relay must have all input so far. Returns whether the
+    /// handover must end.
     pub(super) fn advance(&mut self, stream: &mut Stream, home: &Home) -> bool {
+        self.read_mail(home);
         let links = home.account.services().links();
-        let link = home.account.control();
-        links.wake_on_room();
-        match self.phase {
-            // A leader subscribes before it proposes its first entry.
-            Phase::Vacant if home.group.borrow().has_reign_after(self.term) => {
-                self.phase = Phase::Meeting(links.ping(link));
+        match &mut self.phase {
+            // A successor that claims the relay does so before it proposes its first entry.
+            Phase::Vacant if home.group.borrow().has_reign_after(self.term) => return true,
+            Phase::Meeting(successor, flush) => {
+                if flush.has_ended(links) {
+                    self.relay.unsubscribe(stream);
+                    self.phase = Phase::Parting(successor.clone(), home.account.flush());
+                }
             }
-            Phase::Meeting(ping) if links.is_confirmed(ping) => {
-                self.relay.pass_on(&home.account, stream.gate());
-                stream.gate().send_farewells();
-                self.phase = Phase::Parting(links.ping(link));
+            Phase::Parting(successor, flush) => {
+                if flush.has_ended(links) {
+                    let mut out = mail::about(RELAYED, &[self.reign]);
+                    self.relay.encode(stream, &mut out);
+                    home.group.borrow_mut().send_mail(successor.clone(), out);
+                    self.phase = Phase::Sent;
+                }
             }
-            Phase::Parting(ping) if links.is_confirmed(ping) => return true,
-            Phase::Parting(_) => self.relay.pass_on(&home.account, stream.gate()),
-            Phase::Vacant | Phase::Meeting(_) => {}
+            Phase::TakenOver => return true,
+            Phase::Vacant | Phase::Sent => {}
         }
         // A replica that leads again must read its files first.
-        let view = home.view();
-        view.may_serve || view.is_closed || self.deadline <= home.now()
+        let group = home.group.borrow();
+        group.may_begin_reign(false) || group.is_closed() || self.deadline <= home.now()
     }
 
-    /// Passes the remaining gets on, whether or not a successor takes them.
-    pub(super) fn end(mut self, stream: &mut Stream, home: &Home) {
-        self.relay.pass_on(&home.account, stream.gate());
-        stream.gate().set_relaying(false);
+    /// Drops the relay, whether or not a successor has it.
+    pub(super) fn end(self, stream: &mut Stream, home: &Home) {
+        self.relay
+            .end(matches!(self.phase, Phase::TakenOver), stream);
+        if !home.view().may_serve {
+            stream.gate().send_farewells();
+        }
+        if let Phase::Meeting(successor, _) | Phase::Parting(successor, _) = self.phase {
+            refuse_claim(successor, self.reign, home);
+        }
     }
+}
+
+/// Tells a successor not to wait for the relay of a reign.
+pub(super) fn refuse_claim(successor: Member, reign: u64, home: &Home) {
+    let mut group = home.group.borrow_mut();
+    group.send_mail(successor, mail::about(RELAYED, &[reign]));
 }

@@ -29,6 +29,14 @@ impl Home {
         self.runtime().now()
     }
 
+    /// Sends mail to all other replicas.
+    pub(super) fn send_to_all(&self, bytes: &[u8]) {
+        let mut group = self.group.borrow_mut();
+        for member in group.other_members() {
+            group.send_mail(member, bytes.to_vec());
+        }
+    }
+
     /// Runs a disk job in the directory, and waits for it.
     pub(super) async fn on_disk<T: Send + 'static>(
         &self,

@@ -1,12 +1,26 @@
-//! What replicas send each other beside the log: requests for records, their answers, and pulls.
+//! What replicas send each other beside the log: requests for records, their answers, the open
+//! pulls, and the steps of a handover.
 
+use crate::consensus::URGENT_MAIL;
 use crate::format::{Checkpoint, Lineage, Reader, Revision, Runs, put_all, put_bytes};
 
-/// The kind of [`Mail::Pulls`].
-const PULLS: u64 = 8;
+/// The kinds below this one are those of [`Fetch`] and [`Supply`]. It is not used itself.
+const RECORD_KINDS: u64 = 8;
 
 /// The kind of [`Mail::PullsEnded`].
-const PULLS_ENDED: u64 = 9;
+pub(super) const PULLS_ENDED: u8 = 9;
+
+/// The kind of [`Mail::Pulls`].
+const PULLS: u8 = 10;
+
+/// The kind of [`Mail::Relayed`].
+pub(super) const RELAYED: u8 = 11;
+
+/// The kind of [`Mail::Offer`].
+pub(super) const OFFER: u8 = URGENT_MAIL;
+
+/// The kind of [`Mail::Claim`].
+pub(super) const CLAIM: u8 = URGENT_MAIL + 1;
 
 /// Reason for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,14 +77,14 @@ pub(super) struct PullList {
     pub(super) revision: Revision,
     /// Whether the leader hands over, and will end these pulls itself.
     pub(super) is_leaving: bool,
-    /// The reply subjects, each with its length.
+    /// The reply subjects, each with its length and the two numbers of its credit.
     pub(super) subjects: Vec<u8>,
 }
 
 impl PullList {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        put_all(&mut out, &[PULLS, self.revision.reign, self.revision.count]);
+        let mut out = vec![PULLS];
+        put_all(&mut out, &[self.revision.reign, self.revision.count]);
         out.push(self.is_leaving.into());
         out.extend_from_slice(&self.subjects);
         out
@@ -88,10 +102,9 @@ impl PullList {
     }
 }
 
-/// Encodes [`Mail::PullsEnded`].
-pub(super) fn pulls_ended(reigns: &[u64]) -> Vec<u8> {
-    let mut out = Vec::new();
-    put_all(&mut out, &[PULLS_ENDED]);
+/// Encodes mail of a kind that begins with the ids of reigns.
+pub(super) fn about(kind: u8, reigns: &[u64]) -> Vec<u8> {
+    let mut out = vec![kind];
     put_all(&mut out, reigns);
     out
 }
@@ -101,8 +114,15 @@ pub(super) enum Mail<'a> {
     Fetch(Fetch),
     Supply(Supply<'a>),
     Pulls(PullList),
-    /// The sender has ended the pulls of these reigns.
+    /// The sender has ended the pulls of these reigns, or has taken them over.
     PullsEnded(Vec<u64>),
+    /// The sender has ended this reign in order, and keeps its input for a successor.
+    Offer(u64),
+    /// The sender follows this reign, and all servers know its subscriptions.
+    Claim(u64),
+    /// The answer to a claim, with what the [relay](crate::stream::Relay) of this reign has
+    /// encoded. That is empty if the sender has given it up.
+    Relayed(u64, &'a [u8]),
 }
 
 impl Label {
@@ -141,11 +161,15 @@ impl<'a> Mail<'a> {
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
         let reader = &mut Reader(bytes);
         let kind = reader.number()?;
-        if kind == PULLS {
-            return PullList::decode(reader).map(Self::Pulls);
-        } else if kind == PULLS_ENDED {
-            let reigns = std::iter::from_fn(|| reader.number());
-            return Some(Self::PullsEnded(reigns.collect()));
+        if kind >= RECORD_KINDS {
+            return Some(match kind.try_into().ok()? {
+                PULLS => Self::Pulls(PullList::decode(reader)?),
+                PULLS_ENDED => Self::PullsEnded(std::iter::from_fn(|| reader.number()).collect()),
+                OFFER => Self::Offer(reader.number()?),
+                CLAIM => Self::Claim(reader.number()?),
+                RELAYED => Self::Relayed(reader.number()?, reader.0),
+                _ => return None,
+            });
         }
         let label = Label {
             purpose: [Purpose::Healing, Purpose::CatchUp][kind as usize % 2],

@@ -10,8 +10,9 @@
 //! | `catch_up.rs`, `healing.rs` | getting a snapshot, and getting single records |
 //! | `room.rs` | the space for a catch-up |
 //! | `fetcher.rs`, `supplier.rs`, `mail.rs` | the requests and answers for both |
-//! | `threshold.rs` | the waits for the routes before and after a reign |
-//! | `handover.rs`, `open_pulls.rs` | the gets and pulls between two reigns |
+//! | `threshold.rs` | the waits before and after a reign |
+//! | `handover.rs`, `succession.rs` | both sides of a planned handover |
+//! | `open_pulls.rs` | the pulls of a leader that fails |
 //! | `listing.rs` | a follower in its account |
 
 mod catch_up;
@@ -26,11 +27,14 @@ mod loading;
 mod mail;
 mod open_pulls;
 mod room;
+mod succession;
 mod supplier;
 mod threshold;
 
 use std::pin::pin;
 use std::rc::Rc;
+
+use bytes::Bytes;
 
 use self::catch_up::CatchUp;
 pub(crate) use self::first_voter::Conversion;
@@ -41,9 +45,10 @@ use self::listing::Listing;
 use self::loading::Loading;
 use self::mail::{Fetch, Mail, Purpose};
 use self::open_pulls::OpenPulls;
+use self::succession::{Offer, Succession};
 use self::supplier::{Draft, Drafts};
 use self::threshold::Threshold;
-use crate::api::{SECOND, status};
+use crate::api::{Credit, SECOND, status};
 use crate::consensus::{OwnerState, SharedGroup};
 use crate::files::{Directory, staging};
 use crate::format::{Journal, LogPosition, Runs};
@@ -80,6 +85,9 @@ pub(crate) struct Replica {
     listing: Listing,
     threshold: Threshold,
     handover: Option<Handover>,
+    /// The offer of the last leader, until this replica begins a reign.
+    offer: Option<Offer>,
+    succession: Option<Succession>,
     open_pulls: OpenPulls,
     drafts: Drafts,
     healing: Option<Healing>,
@@ -119,6 +127,8 @@ impl Replica {
             listing: Listing::new(&account, stream.contents().config()),
             threshold: Threshold::default(),
             handover: None,
+            offer: None,
+            succession: None,
             open_pulls: OpenPulls::default(),
             drafts: Drafts::default(),
             home: Home {
@@ -175,10 +185,9 @@ impl Replica {
         }
         if self.handover.is_none() {
             let farewell_at = self.threshold.say_farewell(stream, &self.home);
-            self.timer = self.timer.min(farewell_at);
+            let pulls_at = self.open_pulls.end_abandoned(stream, &self.home);
+            self.timer = self.timer.min(farewell_at).min(pulls_at);
         }
-        let pulls_at = self.open_pulls.end_abandoned(stream, &self.home);
-        self.timer = self.timer.min(pulls_at);
     }
 
     fn end_handover(&mut self, stream: &mut Stream) {
@@ -187,11 +196,10 @@ impl Replica {
         }
     }
 
-    /// Drops the input of a follower, which only the leader answers. Returns `false` if the server
+    /// Drops the input of a follower, or keeps it for a successor. Returns `false` if the server
     /// stops.
     fn drop_input(&mut self, stream: &mut Stream) -> bool {
         let mut items = stream.mailbox().take();
-        stream.mailbox().set_taken(0);
         for item in items.drain() {
             match (item, &mut self.handover) {
                 (Item::Command(it), _) if matches!(*it, Command::Stop) => stream.end(),
@@ -200,21 +208,21 @@ impl Replica {
                 }
                 (Item::Command(it), Some(handover)) => {
                     if let Command::Api(caller, _) = &*it {
-                        handover.hold_request(caller);
+                        handover.relay().hold_request(caller);
                     }
                 }
-                (Item::Message(to, get), Some(handover))
-                    if to.purpose == links::Purpose::DirectGet =>
-                {
-                    handover.hold(get, &self.home)
-                }
-                (Item::Message(to, pull), _) if to.purpose == links::Purpose::Pull => {
-                    protocol::status(stream.gate().events(), pull.reply, status::ASK_AGAIN, &[]);
+                (Item::Message(to, message), Some(handover)) => handover.relay().hold(to, message),
+                (Item::Message(to, pull), None) if to.purpose == links::Purpose::Pull => {
+                    let credit = Credit::of(pull.payload).fields();
+                    let out = stream.gate().events();
+                    protocol::status(out, pull.reply, status::REQUEST_TIMEOUT, &credit);
                     stream.gate().keep_as_farewells();
                 }
                 _ => {}
             }
         }
+        let kept = self.handover.as_mut().map(|it| it.relay().input_bytes());
+        stream.mailbox().set_taken(kept.unwrap_or(0));
         !stream.has_ended()
     }
 
@@ -234,7 +242,7 @@ impl Replica {
                 index: place.index,
             }),
             catch_up: self.catch_up.as_ref().map(|it| it.state(&self.home)),
-            relays_reads: self.handover.as_ref().is_some_and(Handover::is_vacant),
+            is_relaying: self.handover.is_some(),
         }
     }
 
@@ -291,6 +299,9 @@ impl Replica {
 
     /// Runs one turn of the stream as the leader, and stops serving if the leadership ends.
     async fn lead(&mut self, may_serve: bool, stream: &mut Stream) -> Result<(), Setback> {
+        if self.succession.is_some() && !self.succeed(stream).await? {
+            return Ok(());
+        }
         if self.delayed_until <= self.home.now() || !may_serve {
             self.delayed_until = 0;
             stream.turn().await;
@@ -318,34 +329,43 @@ impl Replica {
         } else if self.delayed_until > 0 {
             self.delayed_until
         } else {
-            let exit_at = if may_serve {
-                NEVER
-            } else {
-                self.threshold.deadline()
-            };
-            stream.next_timer().min(announce_at).min(exit_at)
+            stream.next_timer().min(announce_at)
         };
         Ok(())
     }
 
-    /// Ends the reign in order, as soon as its last message has arrived. Returns whether the
-    /// handover goes on without the reign.
-    async fn step_down(&mut self, stream: &mut Stream) -> bool {
-        if self.handover.is_none()
-            && self.threshold.has_routes()
-            && !self.home.directory.is_catalogue()
+    /// Takes the next step towards the relay of the previous leader. Returns whether the stream
+    /// may handle its input.
+    async fn succeed(&mut self, stream: &mut Stream) -> Result<bool, Setback> {
+        self.handle_mail(stream).await?;
+        if let Some(succession) = &mut self.succession
+            && self.home.view().reign != 0
         {
-            self.handover = Some(Handover::start(stream, &self.home));
+            match succession.advance(stream, &self.home) {
+                Some(true) => self.open_pulls.forget(&[succession.reign()]),
+                Some(false) => {}
+                None => {
+                    self.timer = succession.deadline();
+                    return Ok(false);
+                }
+            }
         }
-        if !self.threshold.may_exit(stream, &self.home) {
-            return false;
-        }
+        self.succession = None;
+        Ok(true)
+    }
+
+    /// Commits all changes, and ends the reign. Returns whether a handover follows.
+    async fn step_down(&mut self, stream: &mut Stream) -> bool {
         stream.contents().store_watchers();
         stream.commit_everything().await;
         // Otherwise the contents may have uncommitted changes, and must be dropped at once.
-        let is_in_order = stream.replicator().leads();
-        stream.resign(None);
-        is_in_order && self.handover.is_some()
+        let is_in_order = stream.replicator().leads() && self.home.view().reign != 0;
+        if is_in_order && self.threshold.has_routes() && !self.home.directory.is_catalogue() {
+            self.handover = Some(Handover::start(stream, &self.home));
+        } else {
+            stream.resign(None);
+        }
+        self.handover.is_some()
     }
 
     /// Applies the committed entries.
@@ -411,6 +431,8 @@ impl Replica {
                 .mailbox()
                 .set_late_fence(self.threshold.late_fence(&self.home));
             stream.lead();
+            self.succession =
+                (self.offer.take()).and_then(|it| Succession::start(it, stream, &self.home));
             self.timer = 0;
         }
         Ok(())
@@ -464,12 +486,8 @@ impl Replica {
                     self.take_request(member, fetch, stream).await?;
                     continue;
                 }
-                Some(Mail::Pulls(list)) => {
-                    self.open_pulls.receive(list);
-                    continue;
-                }
-                Some(Mail::PullsEnded(reigns)) => {
-                    self.open_pulls.forget(&reigns);
+                Some(mail) => {
+                    self.note_mail(member, mail, &bytes);
                     continue;
                 }
                 None => continue,
@@ -493,6 +511,22 @@ impl Replica {
             }
         }
         Ok(())
+    }
+
+    /// Handles mail about pulls and handovers, which is decoded from `bytes`.
+    fn note_mail(&mut self, member: Member, mail: Mail, bytes: &Bytes) {
+        match mail {
+            Mail::Pulls(list) => self.open_pulls.receive(list),
+            Mail::PullsEnded(reigns) => self.open_pulls.forget(&reigns),
+            Mail::Offer(reign) => self.offer = Some(Offer { member, reign }),
+            Mail::Claim(reign) => handover::refuse_claim(member, reign, &self.home),
+            Mail::Relayed(reign, relayed) => {
+                if let Some(it) = self.succession.as_mut().filter(|it| it.reign() == reign) {
+                    it.receive(bytes.slice_ref(relayed), &self.home);
+                }
+            }
+            Mail::Fetch(_) | Mail::Supply(_) => {}
+        }
     }
 
     /// Answers a request for records, or leaves a large one to the next turns of a leader.
@@ -584,6 +618,7 @@ impl Replica {
         contents.forget_messages();
         replicator.resume(Journal::default(), contents);
         self.state = state;
+        self.succession = None;
         self.drafts = Drafts::default();
         self.healing = None;
         self.catch_up = None;

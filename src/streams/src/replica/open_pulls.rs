@@ -1,18 +1,17 @@
-//! The pulls that a leader leaves behind. Their clients wait until a status lets them pull again.
+//! The pulls of a leader that fails. Their clients wait until a status lets them pull again.
 //!
-//! A leader mails the reply subjects of its pulls to the other replicas, which keep them in memory.
-//! When another reign has begun, the first of these ends the pulls, and tells the others so:
+//! A leader mails their reply subjects and credits to the other replicas, which keep them in
+//! memory. When another reign has begun without taking the pulls over, the first of these ends
+//! them, and tells the others so:
 //!
-//! 1. the old leader, if it has handed over,
+//! 1. the old leader, if it has stepped down,
 //! 2. its successor,
 //! 3. each follower, because the successor may have restarted.
 
-use std::collections::BTreeSet;
-
 use super::home::Home;
-use super::mail::{self, PullList};
-use crate::api::{MILLISECOND, SECOND, status};
-use crate::format::{Reader, Revision, put_bytes};
+use super::mail::{self, PULLS_ENDED, PullList};
+use crate::api::{Credit, MILLISECOND, SECOND, status};
+use crate::format::{Reader, Revision, put_all, put_bytes};
 use crate::interface::Nanos;
 use crate::links::protocol;
 use crate::runtime::NEVER;
@@ -41,13 +40,6 @@ const REPEAT_PERIOD: Nanos = SECOND;
 
 /// Time for which a replica leaves the pulls to each one that comes before it.
 const PATIENCE: Nanos = 3 * SECOND / 2;
-
-fn send_to_all(bytes: &[u8], home: &Home) {
-    let mut group = home.group.borrow_mut();
-    for member in group.other_members() {
-        group.send_mail(member, bytes.to_vec());
-    }
-}
 
 /// The list of the own reign, and the schedule of its mail.
 struct Announcement {
@@ -96,9 +88,10 @@ impl Announcement {
             return due;
         }
         let mut subjects = Vec::new();
-        for subject in BTreeSet::from_iter(consumers.pull_subjects(now)) {
+        for (subject, credit) in consumers.credits(now) {
             if subjects.len() + subject.len() < LIST_BYTES_MAX {
                 put_bytes(&mut subjects, subject);
+                put_all(&mut subjects, &[credit.messages, credit.bytes]);
             }
         }
         let cost = LOOK_PERIOD
@@ -115,7 +108,7 @@ impl Announcement {
             self.list.subjects = subjects;
             self.list.revision.count = stream.replicator().ledger().lineage().revision().count;
             self.has_sent = true;
-            send_to_all(&self.list.encode(), home);
+            home.send_to_all(&self.list.encode());
         }
         self.repeat_at
     }
@@ -167,7 +160,7 @@ impl OpenPulls {
             && old.list.is_leaving
         {
             // The start of a reign has sent the farewells of the previous one.
-            send_to_all(&mail::pulls_ended(&[old.list.revision.reign]), home);
+            home.send_to_all(&mail::about(PULLS_ENDED, &[old.list.revision.reign]));
         }
         // An ill leader may be stuck before it can end its pulls.
         let is_leaving = !view.may_serve && !home.account.services().health().own().is_ill();
@@ -200,8 +193,11 @@ impl OpenPulls {
             }
             if home.account.is_enabled() {
                 let mut reader = Reader(&list.subjects);
-                while let Some(subject) = reader.bytes() {
-                    protocol::status(&mut out, subject, status::ASK_AGAIN, &[]);
+                while let Some(subject) = reader.bytes()
+                    && let Some((messages, bytes)) = reader.number().zip(reader.number())
+                {
+                    let credit = Credit { messages, bytes }.fields();
+                    protocol::status(&mut out, subject, status::REQUEST_TIMEOUT, &credit);
                 }
                 ended.push(list.revision.reign);
             }
@@ -214,7 +210,7 @@ impl OpenPulls {
             links.send_after(vec![links.ping(link)], link, out);
         }
         if !ended.is_empty() {
-            send_to_all(&mail::pulls_ended(&ended), home);
+            home.send_to_all(&mail::about(PULLS_ENDED, &ended));
         }
         timer
     }

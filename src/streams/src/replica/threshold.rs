@@ -1,23 +1,15 @@
-//! The waits for the routes at both ends of a reign.
+//! The waits at both ends of a reign.
 //!
 //! A message can reach several members. A new leader must not handle a late copy of one that its
 //! predecessor has handled, so it lets all input pass that the routes have sent before its
 //! election.
-//!
-//! A server drops a message of a route that has no subscriber, and sends no status. An old leader
-//! therefore unsubscribes only when no route brings further messages. Each one is then either
-//! stored, or gets the status 503 from the server of its publisher.
 
 use super::home::Home;
 use crate::api::SECOND;
 use crate::interface::{Mutant, Nanos};
-use crate::links::{Barrier, Ping};
+use crate::links::Barrier;
 use crate::runtime::NEVER;
 use crate::stream::Stream;
-
-/// Longest wait for the last messages of other servers. One may hang, and the leader needs the rest
-/// of its time for the messages that it has taken.
-const WITHDRAWAL_TIME: Nanos = SECOND * 2 / 5;
 
 /// How far a leader has come with these waits in one term.
 #[derive(Default)]
@@ -25,12 +17,6 @@ pub(super) struct Threshold {
     term: u64,
     /// `None` on a server without routes.
     entry: Option<Barrier>,
-    /// The PING behind the last message that other servers send in a reign, and its deadline.
-    withdrawal: Option<(Ping, Nanos)>,
-    /// The PING behind the last message of a reign.
-    exit: Option<Ping>,
-    /// Whether the PONG of `exit` had arrived before the last turn.
-    was_exit_confirmed: bool,
     /// The last reign that this replica knew when its own ended, and the latest time for its
     /// farewells.
     farewell: Option<(u64, Nanos)>,
@@ -49,9 +35,6 @@ impl Threshold {
                 ..Self::default()
             };
         }
-        self.withdrawal = None;
-        self.exit = None;
-        self.was_exit_confirmed = false;
         let has_passed = self
             .entry
             .as_mut()
@@ -94,36 +77,5 @@ impl Threshold {
             stream.gate().send_farewells();
         }
         NEVER
-    }
-
-    /// Returns when [`may_exit`](Self::may_exit) must be called at the latest.
-    pub(super) fn deadline(&self) -> Nanos {
-        let open = self.withdrawal.filter(|_| self.exit.is_none());
-        open.map_or(NEVER, |it| it.1)
-    }
-
-    /// Unsubscribes a leader that steps down. Returns whether it has handled its last message.
-    /// A turn of the stream must precede each call.
-    pub(super) fn may_exit(&mut self, stream: &mut Stream, home: &Home) -> bool {
-        let links = home.account.services().links();
-        links.wake_on_room();
-        if self.entry.is_some() && self.exit.is_none() {
-            if self.withdrawal.is_none() {
-                stream.withdraw();
-                self.withdrawal = home.account.ping().zip(Some(home.now() + WITHDRAWAL_TIME));
-            }
-            if (self.withdrawal).is_some_and(|it| !links.is_confirmed(it.0) && home.now() < it.1) {
-                return false;
-            }
-            stream.unsubscribe();
-            self.exit = home.account.ping();
-        }
-        let Some(exit) = self.exit else {
-            return true;
-        };
-        let is_confirmed = links.is_confirmed(exit);
-        // Gets and pulls still arrive, so the mailbox of a busy stream is never empty.
-        std::mem::replace(&mut self.was_exit_confirmed, is_confirmed)
-            || (is_confirmed && stream.mailbox().is_empty())
     }
 }

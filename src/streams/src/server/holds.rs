@@ -98,7 +98,7 @@ impl Streams {
         let is_member = self.holds_publishers();
         let usual = match address.purpose {
             // A replica that does not lead drops messages, so only a hanging disk lets them queue.
-            Purpose::Publish if self.groups.lacks_reign(address.task) => self.tasks.behind_above(),
+            Purpose::Publish if self.groups.drops_input(address.task) => self.tasks.behind_above(),
             Purpose::Publish if is_member => {
                 self.hold_if_behind(address, backlog);
                 MESSAGE_BYTES_MAX
@@ -154,10 +154,8 @@ impl Streams {
                 .map(|it| it.backlog());
             let is_behind = backlog.is_some_and(|it| self.is_behind(inlet, it))
                 && links.inlet(task, id).is_some();
-            // In a handover, no replica takes messages, so those of a released publisher get lost.
-            let is_wanted = is_behind || self.groups.is_handing_over(task);
-            // Without a notice, the hold lasts until the successor has had time to subscribe.
-            if self.groups.lacks_reign(task) {
+            // Without a notice, the hold of a deposed leader lasts until a successor can serve.
+            if self.groups.drops_input(task) {
                 return false;
             }
             let backlog = backlog.unwrap_or(0);
@@ -166,7 +164,7 @@ impl Streams {
                 held.peak = backlog;
                 held.moved_at = now;
             }
-            let is_held = is_wanted && now < held.moved_at + patience;
+            let is_held = is_behind && now < held.moved_at + patience;
             if held.renew_at.map_or(is_held, |it| !is_held || it <= now) {
                 held.renew_at = is_held.then_some(now + RENEWAL_PERIOD);
                 let hold = Box::new(Hold {
@@ -178,7 +176,7 @@ impl Streams {
                 links.command(LinkCommand::Hold(inlet.link, hold.clone()));
                 routes.push(RouteCommand::Hold(hold));
             }
-            is_wanted
+            is_behind
         });
         self.holds.inlets = inlets;
     }

@@ -4,8 +4,6 @@ use std::rc::Rc;
 
 use gnatsd_core::link::denials::Denials;
 use gnatsd_core::link::members::CLUSTER_SUBJECTS;
-use gnatsd_core::proto::server_headers;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Streams;
@@ -25,18 +23,6 @@ use crate::tasks::{Driver, Worker};
 /// Length up to which the body of a request or an answer does not count as work.
 const SMALL_BODY_BYTES: usize = 4096;
 
-/// The needed fields of the header `Nats-Request-Info`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Requester {
-    acc: String,
-    /// The account whose API the requester has imported.
-    svc: Option<String>,
-    cluster: Box<str>,
-    /// A subject in `acc` that the requester may publish to.
-    may_publish: Option<Box<str>>,
-}
-
 /// The part of the server that answers a request.
 enum Handler {
     /// The server has the body of the answer already.
@@ -55,22 +41,13 @@ impl Streams {
             self.with_agent(|agent, local| agent.hear_cluster(message.payload, local));
             return;
         }
-        let client = server_headers::requester(message.headers).unwrap_or_default();
-        let Ok(Requester {
-            acc,
-            svc,
-            cluster,
-            may_publish,
-        }) = serde_json::from_slice(client)
-        else {
+        let Some((caller, account)) = Caller::parse(message) else {
             return;
         };
         if self.services.links().is_congested() {
             return self.refusals.add();
         }
-        let account = self
-            .accounts
-            .find_or_add(svc.as_ref().unwrap_or(&acc), &self.services);
+        let account = self.accounts.find_or_add(&account, &self.services);
         let call = api::subjects::api_call(message.subject).unwrap_or_default();
         // An import of the API under a prefix also brings the puts to `<prefix>.$KV.…` here.
         if !call.first().is_some_and(u8::is_ascii_uppercase) {
@@ -86,22 +63,6 @@ impl Streams {
         {
             return self.refusals.add_late();
         }
-        let caller = Caller {
-            reply: message.reply.into(),
-            subject: message.subject.into(),
-            client: client.into(),
-            may_publish: may_publish.filter(|_| acc == account.name()),
-            denials: Denials::parse(message.headers).map(Rc::new),
-            cluster,
-            passed_to: nats_field(message.headers, "Passed-To")
-                .map(|it| String::from_utf8_lossy(it).into())
-                .unwrap_or_default(),
-            body: message.payload.into(),
-            known_identity: nats_field(message.headers, "Stream-Identity")
-                .unwrap_or_default()
-                .into(),
-            ..Caller::default()
-        };
         let level = nats_field(message.headers, "Required-Api-Level");
         let request = (caller, level.unwrap_or_default().into());
         let own = match &mut self.agent {

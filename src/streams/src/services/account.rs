@@ -17,7 +17,7 @@ use crate::files::StreamDefinition;
 use crate::interface::{AccountLimits, LinkId, Mutant, Nanos, Pacing, Quota, Usage};
 
 use super::{Allowance, Demand, Receipts, Scopes, Services};
-use crate::links::Ping;
+use crate::links::{Flush, Ping};
 use crate::runtime::{Guarded, Runtime, Share, TaskId};
 
 /// The two links of an account.
@@ -277,6 +277,15 @@ impl Account {
     /// before follows its PONG.
     pub(crate) fn ping(&self) -> Option<Ping> {
         Some(self.services.links().ping(self.links()?.files))
+    }
+
+    /// Starts a [`Flush`] of the links on which streams and consumers subscribe.
+    pub(crate) fn flush(&self) -> Flush {
+        let own = self.links().into_iter();
+        Flush::start(
+            self.services.links(),
+            own.flat_map(|it| [it.files, it.control]),
+        )
     }
 
     /// Returns the control link. Without JetStream in the account, it is one that does not exist.

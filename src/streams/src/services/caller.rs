@@ -3,16 +3,31 @@
 use std::rc::Rc;
 
 use gnatsd_core::link::denials::Denials;
+use gnatsd_core::proto::server_headers;
+use serde::Deserialize;
 
 use super::account::Account;
 use crate::api::{self, Advisory, ApiError};
-use crate::links::{Ping, protocol};
+use crate::links::Ping;
+use crate::links::protocol::{self, Message, nats_field};
 
 /// The JSON of a successful request, or the error.
 pub(crate) type Answer = Result<Vec<u8>, ApiError>;
 
 /// A request that has not been parsed, with the value of `Nats-Required-Api-Level`.
 pub(crate) type Unparsed = (Caller, Vec<u8>);
+
+/// The needed fields of the header `Nats-Request-Info`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Requester {
+    acc: String,
+    /// The account whose API the requester has imported.
+    svc: Option<String>,
+    cluster: Box<str>,
+    /// A subject in `acc` that the requester may publish to.
+    may_publish: Option<Box<str>>,
+}
 
 /// A request of the API that waits for its answer.
 #[derive(Default)]
@@ -43,6 +58,27 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// Returns the request in a message, and the name of the account whose API it calls.
+    pub(crate) fn parse(message: Message) -> Option<(Self, String)> {
+        let client = server_headers::requester(message.headers)?;
+        let requester: Requester = serde_json::from_slice(client).ok()?;
+        let is_own = requester.svc.as_ref().is_none_or(|it| *it == requester.acc);
+        let field = |name| nats_field(message.headers, name).unwrap_or_default();
+        let caller = Self {
+            reply: message.reply.into(),
+            subject: message.subject.into(),
+            client: client.into(),
+            may_publish: requester.may_publish.filter(|_| is_own),
+            denials: Denials::parse(message.headers).map(Rc::new),
+            cluster: requester.cluster,
+            passed_to: String::from_utf8_lossy(field("Passed-To")).into(),
+            body: message.payload.into(),
+            known_identity: field("Stream-Identity").into(),
+            ..Self::default()
+        };
+        Some((caller, requester.svc.unwrap_or(requester.acc)))
+    }
+
     /// Returns about how many bytes the request takes while it waits.
     pub(crate) fn weight(&self) -> usize {
         let headers = 2 * self.client.len() + self.passed_to.len() + self.known_identity.len();
@@ -73,21 +109,20 @@ impl Caller {
             .any(|it| self.call().starts_with(it.as_bytes()))
     }
 
-    /// Appends the request as an operation for the link of the API, which brings it to all members
-    /// again. The level that it requires has been checked. Only the `cluster` with this name takes
-    /// it, unless that is empty.
-    pub(crate) fn repeat(&self, cluster: &str, out: &mut Vec<u8>) {
+    /// Returns the request as a message, with its headers in `buffer`. The level that it requires
+    /// has been checked. Only the `cluster` with this name takes it, unless that is empty.
+    pub(crate) fn message<'a>(&'a self, cluster: &str, buffer: &'a mut Vec<u8>) -> Message<'a> {
         let marked = self.denials.as_ref().map(|it| it.mark(b""));
-        protocol::Message {
+        Message {
             subject: &self.subject,
             reply: &self.reply,
-            headers: protocol::Headers::copy(&mut Vec::new(), &marked.unwrap_or_default(), &[])
+            headers: protocol::Headers::copy(buffer, &marked.unwrap_or_default(), &[])
                 .text("Request-Info", &self.client)
                 .text("Passed-To", cluster)
+                .text("Stream-Identity", &self.known_identity)
                 .end(),
             payload: &self.body,
         }
-        .publish(out);
     }
 
     /// Sends the answer as soon as `pings` are confirmed, and publishes its audit in `account`.
@@ -112,7 +147,7 @@ impl Caller {
         if self.identity.is_empty() || self.reply.is_empty() {
             protocol::publish(&mut out, &self.reply, &response);
         } else {
-            protocol::Message {
+            Message {
                 subject: &self.reply,
                 reply: b"",
                 headers: protocol::Headers::copy(&mut Vec::new(), b"", &[])

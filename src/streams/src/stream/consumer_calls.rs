@@ -10,8 +10,8 @@ use super::failure::{Failure, refuse_if};
 use super::sources::continuity;
 use crate::api::{
     self, Ack, AckPolicy, Action, ApiError, ConsumerCall, ConsumerConfig, ConsumerEvent,
-    ConsumerInfo, CreateConsumer, DeliverPolicy, Delivery, LIST_PAGE, NAMES_PAGE, Page, PauseInfo,
-    PullRequest, Request, Retention, StreamCall, StreamConfig, status,
+    ConsumerInfo, CreateConsumer, Credit, DeliverPolicy, Delivery, LIST_PAGE, NAMES_PAGE, Page,
+    PauseInfo, Request, Retention, StreamCall, StreamConfig, status,
 };
 use crate::commit::Committer;
 use crate::consumer::{Consumer, ConsumerId, Consumers, Context, Need};
@@ -678,9 +678,8 @@ impl ConsumerCalls<'_> {
             Some(consumer) if is_serving => {
                 return consumer.pull(message, store, &mut context).await;
             }
-            Some(consumer) => {
-                let request = PullRequest::parse(payload, consumer.config());
-                let rest = request.unwrap_or_default().pending_fields();
+            Some(_) => {
+                let rest = Credit::of(payload).fields();
                 let out = context.gate().events();
                 return protocol::status(out, reply, status::SERVER_SHUTDOWN, &rest);
             }

@@ -1,7 +1,7 @@
 //! Fast batches: numbered messages that are stored at once, and confirmed in steps.
 //!
-//! The state exists only in memory. After a recovery or a change of the leader, the publisher is
-//! told that its batch is unknown, because messages after its last confirmation may be gone.
+//! The state exists only in memory. A planned handover passes it on. After a failure, the publisher
+//! is told that its batch is unknown, because messages after its last confirmation may be gone.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,6 +13,7 @@ use super::failure::refuse_if;
 use super::open_batches::ID_BYTES_MAX;
 use crate::api::{ApiError, PublishHeaders};
 use crate::commit::Gate;
+use crate::format::{Reader, put_all, put_bytes};
 use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
 use crate::runtime::{NEVER, Share};
@@ -191,7 +192,7 @@ impl FastBatches {
             ApiError::FAST_BATCH_ID_INVALID,
         )?;
         if label.number == 1 && !is_ping && !self.by_id.contains_key(label.id) {
-            self.open(label, account)?;
+            self.open(label.id, label.step, label.allows_gaps, account)?;
         }
         let batch = (self.by_id.get_mut(label.id)).ok_or(ApiError::FAST_BATCH_UNKNOWN)?;
         let timeout = account.services().options().limits.batch.timeout;
@@ -263,7 +264,13 @@ impl FastBatches {
         }
     }
 
-    fn open(&mut self, label: &Label, account: &Account) -> Result<(), ApiError> {
+    fn open(
+        &mut self,
+        id: &[u8],
+        step: u64,
+        allows_gaps: bool,
+        account: &Account,
+    ) -> Result<(), ApiError> {
         let count = account.fast_batch_shares();
         let free = SERVER_COUNT_MAX.saturating_sub(count.server.others());
         // Among several accounts, each leaves as many places free as it takes.
@@ -282,13 +289,43 @@ impl FastBatches {
             last: 0,
             confirmed: 0,
             sequence: 0,
-            step: label.step,
-            allows_gaps: label.allows_gaps,
+            step,
+            allows_gaps,
             abandoned_at: NEVER,
             _count: count,
         };
-        self.by_id.insert(label.id.into(), batch);
+        self.by_id.insert(id.into(), batch);
         Ok(())
+    }
+
+    /// Appends all batches for the next leader. Their messages so far must be committed.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_all(out, &[self.by_id.len() as u64]);
+        for (id, batch) in &self.by_id {
+            put_bytes(out, id);
+            put_all(
+                out,
+                &[batch.step, batch.last, batch.confirmed, batch.sequence],
+            );
+            out.push(batch.allows_gaps.into());
+        }
+    }
+
+    /// Goes on with the batches of the previous leader, as far as the limits allow.
+    pub(super) fn take_over(&mut self, reader: &mut Reader, account: &Account) -> Option<()> {
+        let timeout = account.services().options().limits.batch.timeout;
+        let abandoned_at = account.runtime().now().saturating_add(timeout);
+        for _ in 0..reader.number()? {
+            let (id, step) = (reader.bytes()?, reader.number().filter(|it| *it > 0)?);
+            let numbers = (reader.number()?, reader.number()?, reader.number()?);
+            if self.open(id, step, reader.flag()?, account).is_ok() {
+                let batch = self.by_id.get_mut(id)?;
+                (batch.last, batch.confirmed, batch.sequence) = numbers;
+                batch.abandoned_at = abandoned_at;
+                self.check_at = abandoned_at;
+            }
+        }
+        Some(())
     }
 
     /// Closes a batch with the usual answer to a publisher, which gets further `fields`.

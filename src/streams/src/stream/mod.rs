@@ -815,11 +815,6 @@ impl Stream {
         self.committer.gate().send_farewells();
     }
 
-    /// Lets the other servers send no further messages to a leader that steps down.
-    pub(crate) fn withdraw(&self) {
-        self.subscriptions.withdraw(&self.account);
-    }
-
     /// Makes a new stream a follower, which has no turns until it [leads](Self::lead).
     pub(crate) fn replicate(&mut self, replicator: Replicator) {
         self.writer.replicate(replicator);

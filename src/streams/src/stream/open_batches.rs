@@ -1,11 +1,12 @@
-//! Atomic batches that wait for their last message. They exist only in memory.
+//! Atomic batches that wait for their last message. They exist only in memory, and a planned
+//! handover passes them on.
 
 use std::collections::BTreeMap;
 
 use super::failure::refuse_if;
 use crate::api::{self, ApiError, PublishHeaders, StreamEvent};
 use crate::commit::Gate;
-use crate::format::Record;
+use crate::format::{Reader, Record, put_all, put_bytes};
 use crate::interface::Nanos;
 use crate::links::protocol::{self, Headers};
 use crate::runtime::{NEVER, Share};
@@ -39,6 +40,12 @@ pub(super) struct OpenBatch {
 /// The error that ends a batch, and the reason for its advisory if it has one.
 type Abandonment = (ApiError, Option<&'static str>);
 
+/// Returns whether a batch with these `shares` may have this many `bytes`.
+fn has_room(shares: &Scopes<Share>, bytes: u64) -> bool {
+    shares.server.others() + bytes <= BYTES_MAX.server
+        && shares.account.others() + bytes <= BYTES_MAX.account
+}
+
 impl OpenBatch {
     pub(super) fn messages(&self) -> &[Staged] {
         &self.messages
@@ -71,9 +78,7 @@ impl OpenBatch {
         }
         // The list can have room for twice its messages.
         let bytes = self.bytes.server.own() + (record.length() + 2 * size_of::<Staged>()) as u64;
-        if self.bytes.server.others() + bytes > BYTES_MAX.server
-            || self.bytes.account.others() + bytes > BYTES_MAX.account
-        {
+        if !has_room(&self.bytes, bytes) {
             return Err((ApiError::TOO_MANY_BATCHES, Some("large")));
         }
         self.bytes.set(bytes);
@@ -158,6 +163,44 @@ impl OpenBatches {
         };
         self.0.insert(id.into(), batch);
         Ok(())
+    }
+
+    /// Appends all batches for the next leader.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_all(out, &[self.0.len() as u64]);
+        for (id, batch) in &self.0 {
+            put_bytes(out, id);
+            let sizes = [batch.bytes.server.own(), batch.messages.len() as u64];
+            put_all(out, &sizes);
+            for it in &batch.messages {
+                for part in [&it.subject, &it.headers, &it.payload] {
+                    put_bytes(out, part);
+                }
+            }
+        }
+    }
+
+    /// Goes on with the batches of the previous leader, as far as the limits allow.
+    pub(super) fn take_over(&mut self, reader: &mut Reader, account: &Account) -> Option<()> {
+        let timeout = account.services().options().limits.batch.timeout;
+        for _ in 0..reader.number()? {
+            let (id, bytes) = (reader.bytes()?, reader.count()?);
+            let messages = (0..reader.number()?).map(|_| {
+                Some(Staged {
+                    subject: reader.bytes()?.into(),
+                    headers: reader.bytes()?.into(),
+                    payload: reader.bytes()?.into(),
+                })
+            });
+            let messages = messages.collect::<Option<_>>()?;
+            if has_room(&account.batch_shares(), bytes) && self.open(id, account).is_ok() {
+                let batch = self.0.get_mut(id)?;
+                batch.messages = messages;
+                batch.bytes.set(bytes);
+                batch.abandoned_at = account.runtime().now().saturating_add(timeout);
+            }
+        }
+        Some(())
     }
 
     /// Returns when [`abandon_silent`](Self::abandon_silent) has work.

@@ -18,7 +18,7 @@ use super::open_batches::{OpenBatch, OpenBatches, Staged};
 use crate::api::{self, ApiError, Discard, PublishHeaders, StreamConfig, SubjectTransform};
 use crate::commit::{Committer, Gate};
 use crate::contents::{Contents, ID_STATE_BYTES, Successor};
-use crate::format::{Flags, Record};
+use crate::format::{Flags, Reader, Record};
 use crate::interface::{Mutant, Nanos};
 use crate::links::protocol::{Headers, Message};
 use crate::runtime::Share;
@@ -104,6 +104,18 @@ impl Intake {
     /// Ends the open fast batches, so that no later answer confirms a message that may be gone.
     pub(super) fn forget_fast_batches(&mut self) {
         self.fast_batches = FastBatches::default();
+    }
+
+    /// Appends the open batches for the next leader.
+    pub(super) fn encode_batches(&self, out: &mut Vec<u8>) {
+        self.batches.encode(out);
+        self.fast_batches.encode(out);
+    }
+
+    /// Goes on with the open batches of the previous leader.
+    pub(super) fn take_over_batches(&mut self, reader: &mut Reader) -> Option<()> {
+        self.batches.take_over(reader, &self.account)?;
+        self.fast_batches.take_over(reader, &self.account)
     }
 
     /// Returns when [`run_timers`](Self::run_timers) has work.

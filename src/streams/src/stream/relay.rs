@@ -1,67 +1,211 @@
-//! The direct gets and the reads of the API that a leader takes for its successor in a handover.
+//! What a leader passes on in a planned handover: open batches, waiting pulls, and later input.
 //!
-//! Clients do not repeat a get that has no responders, so the subscriptions of both leaders must
-//! overlap. The old one answers none of these gets. It publishes them again, and they stay
-//! linearizable because the successor handles them like any other.
+//! A message without a subscriber is lost, so the subscriptions of both leaders overlap. The old
+//! one handles nothing after its last commit, and sends its input to the successor. That puts it
+//! before its own, from which it drops the second copies. Each publisher thus keeps its order.
 
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use gnatsd_core::gateway::unwrapped;
+
+use super::Stream;
+use super::mailbox::{Command, Item};
 use super::subscriptions::Subscriptions;
-use crate::api::{StreamConfig, status};
-use crate::commit::Gate;
+use crate::api::{Credit, Request, status};
+use crate::consumer::{ConsumerId, Consumers};
+use crate::format::{Reader, put_all, put_bytes};
 use crate::links::protocol::{self, Message};
-use crate::services::{Account, Caller};
+use crate::links::{Address, Purpose};
+use crate::services::Caller;
 
-/// Bytes of waiting gets from which further ones are refused.
-const WAITING_BYTES_MAX: usize = 8 << 20;
-
-/// The subscriptions for direct gets that outlast a reign, and the gets that wait.
-#[derive(Default)]
+/// What outlasts a reign until its successor has it.
 pub(crate) struct Relay {
     subscriptions: Subscriptions,
-    /// The gets as operations for the control link.
-    waiting: Vec<u8>,
-    /// The requests as operations for the link of the API.
-    requests: Vec<u8>,
+    /// They keep their subscriptions and pulls, but are not served.
+    consumers: Consumers,
+    batches: Vec<u8>,
+    input: Vec<u8>,
+    is_subscribed: bool,
+}
+
+/// A message in the input of a relay, with the consumer that its sender knew.
+type Input<'a> = (Purpose, ConsumerId, Message<'a>);
+
+fn read_input(bytes: &[u8]) -> impl Iterator<Item = Input<'_>> {
+    let mut reader = Reader(bytes);
+    std::iter::from_fn(move || {
+        let purpose = *Purpose::ALL.get(reader.small()? as usize)?;
+        let id = reader.number()?;
+        let message = Message {
+            subject: reader.bytes()?,
+            reply: reader.bytes()?,
+            headers: reader.bytes()?,
+            payload: reader.bytes()?,
+        };
+        Some((purpose, id, message))
+    })
+}
+
+/// Returns a number that both copies of a message have. Servers change the wrapping of a reply
+/// subject and the headers of a trace, and a reply subject already tells messages apart.
+fn digest(purpose: Purpose, message: Message) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let mark = match message.reply {
+        b"" => message.headers,
+        reply => unwrapped(reply),
+    };
+    (purpose as u8, message.subject, mark, message.payload).hash(&mut hasher);
+    hasher.finish()
 }
 
 impl Relay {
-    /// Subscribes to the direct gets of a stream with this configuration.
-    pub(crate) fn open(config: &StreamConfig, account: &Account, gate: &mut Gate) -> Self {
-        let config = StreamConfig {
-            subjects: Vec::new(),
-            ..config.clone()
+    /// Keeps a message for the successor.
+    pub(crate) fn hold(&mut self, address: Address, message: Message) {
+        use Purpose::*;
+        // Backups and the consumers of sources start anew.
+        if !matches!(address.purpose, Source | SourceAnswer | Backup | Restore) {
+            let out = &mut self.input;
+            put_all(out, &[address.purpose as u64, address.id]);
+            for part in [
+                message.subject,
+                message.reply,
+                message.headers,
+                message.payload,
+            ] {
+                put_bytes(out, part);
+            }
+        }
+    }
+
+    /// Keeps a request, unless the successor surely has its own copy.
+    pub(crate) fn hold_request(&mut self, caller: &Caller) {
+        if self.is_subscribed {
+            self.hold(Address::API, caller.message("", &mut Vec::new()));
+        }
+    }
+
+    /// Returns the size of the input.
+    pub(crate) fn input_bytes(&self) -> usize {
+        self.input.len()
+    }
+
+    /// Ends all subscriptions. Some messages can still be on their way.
+    pub(crate) fn unsubscribe(&mut self, stream: &mut Stream) {
+        if std::mem::take(&mut self.is_subscribed) {
+            let gate = stream.committer.gate();
+            self.subscriptions.update(None, &stream.account, gate);
+            self.consumers
+                .unsubscribe(&mut stream.consumers().parts().2);
+        }
+    }
+
+    /// Appends all that [`Stream::take_over`] needs.
+    pub(crate) fn encode(&self, stream: &Stream, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.batches);
+        let ids = self.consumers.ids();
+        put_all(out, &[ids.len() as u64]);
+        for id in ids {
+            let consumer = self.consumers.get(id);
+            put_all(out, &[id]);
+            put_bytes(out, consumer.config().name.as_bytes());
+            put_bytes(out, &consumer.encode_pulls(stream.runtime().now()));
+        }
+        out.extend_from_slice(&self.input);
+    }
+
+    /// Drops everything. Unless a successor `has_taken_over`, the farewells let all pulls ask
+    /// again. Other clients get no error, because a successor may have handled their messages.
+    pub(crate) fn end(mut self, has_taken_over: bool, stream: &mut Stream) {
+        self.unsubscribe(stream);
+        let mut calls = stream.consumers();
+        let context = &mut calls.parts().2;
+        if has_taken_over {
+            self.consumers.forget_pulls();
+        } else {
+            for (.., pull) in read_input(&self.input).filter(|it| it.0 == Purpose::Pull) {
+                let credit = Credit::of(pull.payload).fields();
+                let out = context.gate().events();
+                protocol::status(out, pull.reply, status::REQUEST_TIMEOUT, &credit);
+            }
+        }
+        self.consumers.resign(&BTreeMap::new(), context);
+        context.gate().keep_as_farewells();
+        context.gate().set_relaying(false);
+    }
+}
+
+impl Stream {
+    /// Ends a reign whose changes are all committed, but stays subscribed.
+    pub(crate) fn hand_over(&mut self) -> Relay {
+        let mut relay = Relay {
+            subscriptions: std::mem::take(&mut self.subscriptions),
+            consumers: self.contents.take_consumers(),
+            batches: Vec::new(),
+            input: Vec::new(),
+            is_subscribed: true,
         };
-        let mut relay = Self::default();
-        relay.subscriptions.update(Some(&config), account, gate);
+        self.intake.encode_batches(&mut relay.batches);
+        self.resign(None);
+        self.gate().set_relaying(true);
         relay
     }
 
-    /// Keeps a get for the next [`pass_on`](Self::pass_on).
-    pub(crate) fn hold(&mut self, get: Message, account: &Account) {
-        if self.waiting.len() < WAITING_BYTES_MAX {
-            return get.publish(&mut self.waiting);
+    /// Goes on with what the [`Relay`] of the previous reign has encoded. This reign must not have
+    /// handled any input, and must have its own copies of all that the relay has.
+    pub(crate) fn take_over(&mut self, bytes: &[u8]) -> Option<()> {
+        let reader = &mut Reader(bytes);
+        self.intake.take_over_batches(reader)?;
+        let mut ids = BTreeMap::new();
+        for _ in 0..reader.number()? {
+            let (old, name, pulls) = (reader.number()?, reader.text()?, reader.bytes()?);
+            let mut calls = self.consumers();
+            let (consumers, _, context) = calls.parts();
+            if let Some(id) = consumers.find(name) {
+                consumers.wake(id)?.take_over_pulls(pulls, &context)?;
+                ids.insert(old, id);
+            }
         }
-        let links = account.services().links();
-        if !links.is_congested() {
-            let mut out = Vec::new();
-            protocol::status(&mut out, get.reply, status::TOO_MANY_REQUESTS, &[]);
-            links.send(account.control(), out);
+        let mut own = self.mailbox.take();
+        self.mailbox.set_taken(0);
+        let mut copies = BTreeMap::<u64, usize>::new();
+        for (purpose, old, message) in read_input(reader.0) {
+            if !own.is_empty() {
+                *copies.entry(digest(purpose, message)).or_default() += 1;
+            }
+            self.add_relayed((purpose, ids.get(&old).map_or(0, |it| *it), message));
         }
+        let mut is_copy = |purpose, message: Message| {
+            let count = copies.get_mut(&digest(purpose, message));
+            count.filter(|it| **it > 0).map(|it| *it -= 1).is_some()
+        };
+        for item in own.drain() {
+            match item {
+                // A get goes to only one member of its queue group.
+                Item::Message(to, it)
+                    if to.purpose != Purpose::DirectGet && is_copy(to.purpose, it) => {}
+                Item::Message(address, message) => self.mailbox.push_message(address, message),
+                Item::Command(command) => match &*command {
+                    Command::Api(it, _) if is_copy(Purpose::Api, it.message("", &mut vec![])) => {}
+                    _ => self.mailbox.push(*command),
+                },
+            }
+        }
+        Some(())
     }
 
-    /// Keeps a request if it only reads, because the successor may get it twice.
-    pub(crate) fn hold_request(&mut self, caller: &Caller) {
-        if caller.is_read() && self.requests.len() < WAITING_BYTES_MAX {
-            caller.repeat("", &mut self.requests);
+    fn add_relayed(&self, (purpose, id, message): Input) {
+        let task = self.task();
+        if purpose != Purpose::Api {
+            return (self.mailbox).push_message(Address { purpose, task, id }, message);
         }
-    }
-
-    /// Unsubscribes, and publishes the gets so far. Some more can still be on their way.
-    pub(crate) fn pass_on(&mut self, account: &Account, gate: &mut Gate) {
-        self.subscriptions.update(None, account, gate);
-        let gets = std::mem::take(&mut self.waiting);
-        let services = account.services();
-        services.links().send(account.control(), gets);
-        let requests = std::mem::take(&mut self.requests);
-        services.links().send(services.api_link(), requests);
+        // The member of the relay has already admitted the request.
+        if let Some((mut caller, _)) = Caller::parse(message)
+            && let (kind, Ok(request @ Request::Stream(..))) =
+                Request::parse_in_cluster(caller.call(), &caller.body, false)
+        {
+            caller.kind = kind;
+            self.mailbox.push(Command::Api(caller, request));
+        }
     }
 }

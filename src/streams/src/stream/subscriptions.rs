@@ -41,15 +41,6 @@ fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSe
 }
 
 impl Subscriptions {
-    /// Lets the other servers send no further messages.
-    pub(super) fn withdraw(&self, account: &Account) {
-        for ((link, ..), address) in &self.0 {
-            if address.purpose == Purpose::Publish {
-                account.services().links().withdraw(*link, *address);
-            }
-        }
-    }
-
     /// Subscribes to what a configuration needs, and ends all other subscriptions.
     pub(super) fn update(
         &mut self,

@@ -276,17 +276,10 @@ impl Groups {
             .is_some_and(|it| it.group.borrow().may_have_other_leader())
     }
 
-    /// Returns whether a task is that of a replica without a reign.
-    pub(crate) fn lacks_reign(&self, task: TaskId) -> bool {
-        self.slots
-            .get(&task)
-            .is_some_and(|it| it.group.borrow().reign() == 0)
-    }
-
-    /// Returns whether a task is that of a leader that steps down, and still commits its input.
-    pub(crate) fn is_handing_over(&self, task: TaskId) -> bool {
-        let view = self.slots.get(&task).map(|it| it.group.borrow().view());
-        view.is_some_and(|it| it.reign != 0 && !it.may_serve)
+    /// Returns whether a task is that of a replica that drops its input.
+    pub(crate) fn drops_input(&self, task: TaskId) -> bool {
+        let group = self.slots.get(&task).map(|it| it.group.borrow());
+        group.is_some_and(|it| it.reign() == 0 && !it.is_relaying())
     }
 
     /// Notes that the group of a task may have output, if that task has one.

@@ -12,15 +12,30 @@ pub(crate) struct Call {
     pub(crate) answers: Vec<Message>,
 }
 
-pub(super) struct Connection {
+/// The connection of a client.
+pub(crate) struct Connection {
     pub(super) member: usize,
     pub(super) account: &'static str,
     socket: usize,
     input: Vec<u8>,
 }
 
+fn publication(message: &Message, reply: &str) -> Vec<u8> {
+    let Message {
+        subject,
+        headers,
+        payload,
+        ..
+    } = message;
+    let line = match headers.len() {
+        0 => format!("PUB {subject} {reply} {}", payload.len()),
+        len => format!("HPUB {subject} {reply} {len} {}", len + payload.len()),
+    };
+    [format!("{line}\r\n{headers}").as_bytes(), payload, b"\r\n"].concat()
+}
+
 impl Connection {
-    pub(super) fn open(hosts: &mut Hosts, member: usize, account: &'static str) -> Self {
+    pub(crate) fn open(hosts: &mut Hosts, member: usize, account: &'static str) -> Self {
         Self {
             member,
             account,
@@ -29,28 +44,27 @@ impl Connection {
         }
     }
 
+    pub(crate) fn write(&self, hosts: &mut Hosts, bytes: impl AsRef<[u8]>) {
+        hosts.write(self.member, self.socket, bytes.as_ref());
+    }
+
+    /// Subscribes to an inbox with the sid `number`, and sends a request.
     pub(super) fn send(&self, hosts: &mut Hosts, number: usize, request: &Message) {
-        let Message {
-            subject,
-            headers,
-            payload,
-            ..
-        } = request;
         let inbox = format!("_INBOX.{number}");
-        let line = match headers.len() {
-            0 => format!("PUB {subject} {inbox} {}", payload.len()),
-            len => format!("HPUB {subject} {inbox} {len} {}", len + payload.len()),
-        };
-        let start = format!("SUB {inbox} {number}\r\n{line}\r\n{headers}");
-        hosts.write(
-            self.member,
-            self.socket,
-            &[start.as_bytes(), payload, b"\r\n"].concat(),
+        let start = format!("SUB {inbox} {number}\r\n");
+        self.write(
+            hosts,
+            [start.into_bytes(), publication(request, &inbox)].concat(),
         );
     }
 
-    /// Returns the next answer with the number of its request.
-    pub(super) fn receive(&mut self, hosts: &mut Hosts) -> Option<(usize, Message)> {
+    /// Sends a message with a reply subject, unless that is empty.
+    pub(crate) fn publish(&self, hosts: &mut Hosts, message: &Message, reply: &str) {
+        self.write(hosts, publication(message, reply));
+    }
+
+    /// Returns the next message with its sid.
+    pub(crate) fn receive(&mut self, hosts: &mut Hosts) -> Option<(usize, Message)> {
         hosts.read(self.member, self.socket, &mut self.input);
         loop {
             let start = self.input.iter().position(|it| *it == b'\n')? + 1;

@@ -10,8 +10,7 @@ use gnatsd_sim::Hosts;
 use gnatsd_streams::interface::{ClusterOptions, Nanos, Report, ReportRequest};
 use gnatsd_streams::simulated::Random;
 
-pub(crate) use self::calls::Call;
-use self::calls::Connection;
+pub(crate) use self::calls::{Call, Connection};
 pub(crate) use self::machine::Loss;
 use self::machine::{HANDOVER_TIME, Machine};
 use crate::message::Message;

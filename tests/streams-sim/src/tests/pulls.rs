@@ -118,6 +118,54 @@ fn dead_inbox_costs_no_delivery() {
 }
 
 #[test]
+fn client_that_is_back_pulls_again_and_has_cost_nothing() {
+    // In the longer absence, the request expires.
+    for (absence, has_job) in [(SECOND, true), (40 * SECOND, true), (10 * SECOND, false)] {
+        let mut server = with_consumer(0, json!({"max_waiting": 1}));
+        let inbox = server.subscribe("worker");
+        let body = json!({"batch": 5, "expires": 30 * SECOND, "idle_heartbeat": 15 * SECOND});
+        let mut pull = Message::api("CONSUMER.MSG.NEXT.S.C", &body);
+        pull.reply = "worker".to_owned();
+        server.send(&pull);
+        server.advance(25 * SECOND);
+        server.unsubscribe(inbox);
+        if has_job {
+            server.fill([1]);
+            assert_eq!(server.fetch("S.C", 1)[0].delivery().unwrap().count, 1);
+        }
+        server.advance(absence);
+        let inbox = server.subscribe("worker");
+        server.advance(100 * MILLISECOND);
+        let [status] = &server.received(inbox)[..] else {
+            panic!("not one status after {absence} ns");
+        };
+        assert_eq!(status.status(), "408 Request Timeout");
+        assert_eq!(status.number("Nats-Pending-Messages"), Some(5));
+    }
+}
+
+#[test]
+fn inboxes_of_cancelled_pulls_are_limited_and_forgotten() {
+    let mut server = with_consumer(0, json!({}));
+    let mut pull = Message::api("CONSUMER.MSG.NEXT.S.C", &json!(1));
+    let mut cancel = |server: &mut Server, count| {
+        for number in 0..count {
+            pull.reply = format!("gone.{number}");
+            server.send(&pull);
+            server.api("CONSUMER.INFO.S.C", Value::Null);
+        }
+    };
+    for (count, absence, kept) in [(3000, SECOND, 1..=1024), (10, 140 * SECOND, 0..=0)] {
+        cancel(&mut server, count);
+        server.advance(absence);
+        let inbox = server.subscribe("gone.*");
+        server.advance(SECOND);
+        assert!(kept.contains(&server.received(inbox).len()));
+        server.unsubscribe(inbox);
+    }
+}
+
+#[test]
 fn deletion_and_stop_end_waiting_requests() {
     for subject in ["CONSUMER.DELETE.S.C", "STREAM.DELETE.S"] {
         let mut server = with_consumer(0, json!({}));

@@ -73,7 +73,7 @@ fn publish_costs_one_sync_on_each_member_and_a_get_none() {
 }
 
 #[test]
-fn leader_without_a_majority_says_only_that_it_has_lost_the_leadership() {
+fn leader_without_a_majority_only_ends_its_pulls() {
     let mut cluster = trio(json!({}));
     cluster.put("1");
     cluster.request(consumer_request("S", "C", json!({})));
@@ -89,7 +89,7 @@ fn leader_without_a_majority_says_only_that_it_has_lost_the_leadership() {
     cluster.advance(5 * SECOND);
     assert_eq!(
         texts(&inboxes.map(|it| cluster.server(0).take(it)).concat()),
-        ["409 Leadership Change"; 2]
+        ["408 Request Timeout"; 2]
     );
 }
 

@@ -402,5 +402,7 @@ fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
         Notice::BatchSize(bytes) => peers.set_batch_bytes(from, bytes),
         Notice::Congestion(changes) => peers.set_congestion(from, changes),
         Notice::Round(report) => peers.record_report(from, report),
+        Notice::RollCall(number) => peers.answer_roll_call(from, number),
+        Notice::Present(number) => peers.record_presence(from, number),
     }
 }

@@ -10,7 +10,6 @@ use crate::engine::peers::{FullLane, Needs};
 use crate::engine::schedule::prices::SUBSCRIPTION_WORK;
 use crate::engine::{Edge, Level, Limits};
 use crate::interest::{ConnKey, Inserted};
-use crate::link::WITHDRAWAL;
 use crate::proto::{Op, ProtocolError, connect};
 use crate::quote::Printable;
 use crate::subject::tokens;
@@ -40,10 +39,6 @@ pub(super) fn handle(
             queue,
             sid,
         } => subscribe(parts, edge, key, subject, queue, sid)?,
-        Op::Unsubscribe {
-            sid,
-            max: WITHDRAWAL,
-        } if connections[key].is_link() => withdraw(parts, edge, key, sid)?,
         Op::Unsubscribe { sid, max } => unsubscribe(parts, edge, key, sid, max)?,
         Op::Ping => {
             trace(cx, &connections[key], format_args!("->> [PING]"));
@@ -175,26 +170,6 @@ pub(super) fn subscribe(
         Err(_) => connections.send_error(cx, key, ProtocolError::InvalidSubject.wire_text()),
     }
     peers.add_new_subscription(cx, interest, edge);
-    Ok(())
-}
-
-/// Ends the subscription of a link for the other servers, but keeps it on this one.
-#[cold]
-fn withdraw(
-    parts: &mut Parts,
-    edge: &mut impl Edge,
-    key: ConnKey,
-    sid: &[u8],
-) -> Result<(), FullLane> {
-    let (cx, interest) = (&mut parts.cx, &mut parts.interest);
-    cx.quota.charge(SUBSCRIPTION_WORK);
-    let needs = Needs {
-        subscription: true,
-        ..Needs::default()
-    };
-    parts.peers.reserve(cx, interest, edge, needs)?;
-    let cid = parts.connections[key].peer.cid;
-    parts.peers.add_withdrawal(cx, interest, edge, cid, sid);
     Ok(())
 }
 

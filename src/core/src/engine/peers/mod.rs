@@ -44,6 +44,7 @@ mod notices;
 mod outbound;
 mod records;
 mod requests;
+mod roll_calls;
 mod room;
 mod rounds;
 mod send;
@@ -59,6 +60,7 @@ use notices::Notices;
 use outbound::Outbound;
 pub(crate) use records::{Detour, Notice, Reader, Record, Unanswered};
 pub(crate) use requests::{Recent, RequestId, Requests, TraceId};
+use roll_calls::RollCalls;
 pub(crate) use room::{FullLane, Needs};
 pub(crate) use rounds::Report;
 use rounds::Rounds;
@@ -77,6 +79,7 @@ pub(crate) struct Peers {
     notices: Notices,
     delayed: DelayedRecords,
     rounds: Rounds,
+    roll_calls: RollCalls,
     /// Shards with too many delayed records. Clients must wait before they publish to them.
     congested: ShardSet,
     /// Shards that will wake this one when a lane has room, indexed by
@@ -100,6 +103,7 @@ impl Peers {
             notices: Notices::new(places),
             delayed: DelayedRecords::new(places),
             rounds: Rounds::default(),
+            roll_calls: RollCalls::default(),
             congested: ShardSet::NONE,
             room_requests: [ShardSet::NONE; 2],
             interest_buffer: Batch::default(),

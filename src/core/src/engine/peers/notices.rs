@@ -19,6 +19,8 @@ struct Unsent {
     congestion: Option<u64>,
     /// Report of the present round.
     report: Option<Report>,
+    roll_call: Option<u64>,
+    present: Option<u64>,
     /// Whether a subscriber lags, for each publisher.
     lags: BTreeMap<ConnRef, Lag>,
 }
@@ -57,6 +59,14 @@ impl Notices {
 
     pub(super) fn set_batch_bytes(&mut self, to: u16, bytes: usize) {
         self.of(to).batch_bytes = Some(bytes);
+    }
+
+    pub(super) fn set_roll_call(&mut self, to: u16, number: u64) {
+        self.of(to).roll_call = Some(number);
+    }
+
+    pub(super) fn set_present(&mut self, to: u16, number: u64) {
+        self.of(to).present = Some(number);
     }
 
     pub(super) fn set_congestion(&mut self, others: ShardSet, is_congested: bool) {
@@ -125,6 +135,8 @@ impl Notices {
             .chain(size)
             .chain(unsent.congestion.map(Notice::Congestion))
             .chain(unsent.report.map(Notice::Round))
+            .chain(unsent.roll_call.map(Notice::RollCall))
+            .chain(unsent.present.map(Notice::Present))
         {
             notice.write(out);
         }

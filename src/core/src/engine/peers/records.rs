@@ -105,6 +105,10 @@ pub(crate) enum Notice {
     Congestion(u64),
     /// The shard's report in a round of a stop or a halt.
     Round(super::Report),
+    /// Number of the latest [roll call](super::roll_calls) of the shard.
+    RollCall(u64),
+    /// Number of the latest roll call that the shard has heard.
+    Present(u64),
 }
 
 /// Report that nobody has received a copy of a request.
@@ -120,6 +124,8 @@ impl Notice {
     pub(super) fn write(self, out: &mut Vec<u8>) {
         let (kind, value) = match self {
             Notice::Lag(conn, lag) => (5 + lag as u8, conn.bits()),
+            Notice::RollCall(number) => (0, number),
+            Notice::Present(number) => (1, number),
             Notice::BatchSize(bytes) => (2, bytes as u64),
             Notice::Congestion(changes) => (3, changes),
             Notice::Round(it) => (4, u64::from(it.is_active) | u64::from(it.objects) << 1),
@@ -141,6 +147,8 @@ impl Notice {
                 ];
                 Notice::Lag(ConnRef::from_bits(value), *lags.get(usize::from(kind - 5))?)
             }
+            0 => Notice::RollCall(value),
+            1 => Notice::Present(value),
             2 => Notice::BatchSize(value as usize),
             3 => Notice::Congestion(value),
             _ => Notice::Round(super::Report {

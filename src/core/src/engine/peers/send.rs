@@ -8,7 +8,7 @@ use crate::engine::connections::Lag;
 use crate::engine::context::Context;
 use crate::engine::refs::Origin;
 use crate::engine::{Batch, Edge, Lane, Mutant};
-use crate::interest::{ClientChange, ClientChanges, Interest, Label};
+use crate::interest::{ClientChanges, Interest, Label};
 use crate::proto::Run;
 use crate::shard_set::ShardSet;
 
@@ -350,27 +350,6 @@ impl Peers {
                 self.outbound
                     .push_records(shard, |out| out.extend_from_slice(&records));
             }
-            if self.outbound.full().contains(shard) {
-                self.send(cx, interest, edge);
-            }
-        }
-    }
-
-    /// Adds the end of a subscription that still exists to the batch for the cluster shard, which
-    /// then ignores the real end.
-    ///
-    /// [`reserve`](Self::reserve) has found room for the batch, and has added all earlier changes.
-    pub(crate) fn add_withdrawal(
-        &mut self,
-        cx: &Context,
-        interest: &mut Interest,
-        edge: &mut impl Edge,
-        cid: u64,
-        sid: &[u8],
-    ) {
-        if let Some(shard) = self.cluster_shard {
-            let change = ClientChange::Ended { cid, sid };
-            self.outbound.push_records(shard, |out| change.write(out));
             if self.outbound.full().contains(shard) {
                 self.send(cx, interest, edge);
             }

@@ -237,6 +237,6 @@ pub(super) async fn remove_cluster(desk: &Desk, name: &str) -> Result<Value, Api
 pub(super) fn pass_on(desk: &Desk, caller: &Caller, to: &str) {
     let services = desk.cluster().services();
     let mut out = Vec::new();
-    caller.repeat(to, &mut out);
+    caller.message(to, &mut Vec::new()).publish(&mut out);
     services.links().send(services.api_link(), out);
 }

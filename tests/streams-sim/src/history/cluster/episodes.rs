@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::record::{Intent, KEPT, PURGED, Verdict};
 use super::world::{Theme, World};
-use super::{changes, illness, procedures, rescue};
+use super::{changes, illness, procedures, rescue, restarts};
 use crate::members::{Loss, duration};
 use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND};
@@ -180,6 +180,13 @@ const ILLNESSES: &[Plot] = &[
     ),
 ];
 
+/// A plot that takes the place of some strikes, and that no client may notice.
+const RESTARTS: Plot = (
+    "restarts below workers",
+    restarts::is_possible,
+    restarts::run,
+);
+
 /// Further plots that take the place of some strikes: changes of the cluster itself.
 const CHANGES: &[Plot] = &[
     (
@@ -288,6 +295,7 @@ impl World<'_> {
         match random.below(10) {
             0..6 if CHANGES[0].1(self) => Some(CHANGES[0]),
             0..3 => Some(*random.pick(&changes)),
+            3..8 if RESTARTS.1(self) => Some(RESTARTS),
             _ => None,
         }
     }

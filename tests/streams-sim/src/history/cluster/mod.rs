@@ -9,7 +9,9 @@ pub(super) mod mqtt;
 mod procedures;
 mod record;
 mod rescue;
+mod restarts;
 mod traffic;
+mod workers;
 mod world;
 
 use gnatsd_streams::interface::Mutant;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::members::{Members, hosts};
 
-const ASK_AGAIN: &str = "409 Leadership Change";
+const ASK_AGAIN: &str = "408 Request Timeout";
 
 /// Returns the first answer to a request, or `null` without a success.
 fn call(members: &mut Members, member: usize, request: Message) -> Value {
@@ -63,6 +63,9 @@ fn successor_ends_each_open_pull_once_after_a_kill() {
         members.kill(leader, false);
         members.advance(10 * SECOND);
         assert_eq!(texts(&members.calls[number].answers), [ASK_AGAIN]);
+        let status = &members.calls[number].answers[0];
+        let counts = ["Nats-Pending-Messages", "Nats-Pending-Bytes"].map(|it| status.number(it));
+        assert_eq!(counts, [Some(10), Some(0)]);
         assert_eq!(members.calls[expired].answers.len(), 1);
     });
 }
@@ -80,17 +83,86 @@ fn pull_ends_if_its_leader_restarts_at_once() {
 }
 
 #[test]
-fn handover_ends_a_pull_once_and_when_the_next_one_is_served() {
+fn pull_goes_on_after_a_handover_until_it_expires() {
     with_members(|members, _, follower| {
         let number = pull(members, follower);
+        call(members, follower, Message::new("s.a", "first"));
+        members.advance(20 * SECOND);
         step_down(members, follower);
-        assert!(members.run_until(SECOND, |it| !it.calls[number].answers.is_empty()));
-        let next = pull(members, follower);
-        call(members, follower, Message::new("s.a", "job"));
-        members.advance(10 * SECOND);
-        assert_eq!(texts(&members.calls[number].answers), [ASK_AGAIN]);
-        assert_eq!(texts(&members.calls[next].answers), ["job"]);
+        members.advance(SECOND);
+        call(members, follower, Message::new("s.a", "second"));
+        members.advance(5 * SECOND);
+        assert_eq!(texts(&members.calls[number].answers), ["first", "second"]);
+        members.advance(35 * SECOND);
+        let end = members.calls[number].answers.last().unwrap();
+        assert_eq!(end.status(), ASK_AGAIN);
     });
+}
+
+#[test]
+fn pinned_client_stays_pinned_in_a_handover() {
+    with_members(|members, _, follower| {
+        let config = json!({"priority_policy": "pinned_client", "priority_groups": ["g"]});
+        call(members, follower, consumer_request("S", "P", config));
+        let body = json!({"batch": 10, "expires": 60 * SECOND, "group": "g"});
+        let pulls = [(); 2].map(|()| Message::api("CONSUMER.MSG.NEXT.S.P", &body));
+        let [pinned, other] = pulls.map(|it| members.ask(follower, it));
+        for _ in 0..2 {
+            members.advance(SECOND);
+            call(members, follower, Message::new("s.a", "job"));
+            step_down(members, follower);
+        }
+        members.advance(SECOND);
+        let [first, second] = &members.calls[pinned].answers[..] else {
+            panic!("{:?}", members.calls[pinned]);
+        };
+        let id = first.header("Nats-Pin-Id");
+        assert!(id.is_some() && id == second.header("Nats-Pin-Id"));
+        assert_eq!(members.calls[other].answers, []);
+    });
+}
+
+#[test]
+fn each_change_of_the_api_in_a_handover_has_one_answer() {
+    with_members(|members, _, follower| {
+        step_down(members, follower);
+        let first = members.calls.len();
+        for number in 0..100 {
+            let name = format!("C{number}");
+            members.ask(number % 3, consumer_request("S", &name, json!({})));
+            members.run_turns(9, MILLISECOND);
+        }
+        members.advance(2 * SECOND);
+        for (number, call) in members.calls[first..].iter().enumerate() {
+            let names = Vec::from_iter(call.answers.iter().map(|it| it.json()["name"].take()));
+            assert_eq!(names, [json!(format!("C{number}"))]);
+        }
+    });
+}
+
+#[test]
+fn death_at_any_step_of_a_handover_stores_nothing_twice_and_ends_the_pulls() {
+    for turns in (0..400).step_by(40) {
+        with_members(|members, leader, follower| {
+            let waiting = pull(members, follower);
+            step_down(members, follower);
+            for number in 0..turns / 10 {
+                members.ask(follower, Message::new("s.a", format!("early {number}")));
+                members.run_turns(10, MILLISECOND);
+            }
+            members.kill(leader, false);
+            members.advance(10 * SECOND);
+            let last = call(members, follower, Message::new("s.a", "late"));
+            let all = json!({"seq": 1, "batch": 100, "next_by_subj": ">"});
+            let read = members.ask(follower, Message::api("DIRECT.GET.S", &all));
+            members.advance(SECOND);
+            let stored = std::collections::BTreeSet::from_iter(texts(&members.calls[read].answers));
+            assert_eq!(last["seq"], stored.len() - 1, "{stored:?}");
+            let answers = texts(&members.calls[waiting].answers);
+            let goes_on = answers.iter().any(|it| it == ASK_AGAIN || it == "late");
+            assert!(goes_on || answers.len() == 10, "{turns} turns: {answers:?}");
+        });
+    }
 }
 
 #[test]
@@ -122,7 +194,7 @@ fn no_read_of_the_api_fails_in_a_handover() {
 }
 
 #[test]
-fn each_message_in_a_handover_is_stored_or_has_no_responders() {
+fn each_message_in_a_handover_is_stored_once() {
     for is_leaving in [false, true] {
         with_members(|members, leader, follower| {
             if is_leaving {
@@ -136,16 +208,15 @@ fn each_message_in_a_handover_is_stored_or_has_no_responders() {
                 members.run_turns(3, MILLISECOND);
             }
             members.advance(2 * SECOND);
-            let mut stored = 0;
             for (number, call) in members.calls[first..].iter().enumerate() {
                 let [answer] = &call.answers[..] else {
                     panic!("message {number}: {:?}", call.answers);
                 };
-                stored += u64::from(!answer.status().starts_with("503"));
+                assert_ne!(answer.json()["seq"], 0);
             }
             let info = Message::api("STREAM.INFO.S", &Value::Null);
             let info = call(members, follower, info);
-            assert_eq!(info["state"]["messages"], stored);
+            assert_eq!(info["state"]["messages"], 300);
             assert_ne!(info["cluster"]["leader"], format!("n{leader}"));
         });
     }
