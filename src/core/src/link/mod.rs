@@ -20,6 +20,9 @@ pub mod protocol;
 /// Smaller amounts may wait for the next [hand-over](self).
 pub const TAKEN_BYTES_UNREPORTED_MAX: usize = 64 << 10;
 
+/// Start of the acknowledgement for a delivery that has reached nobody. Its inbox follows.
+pub const LOST: &[u8] = b"-LOST ";
+
 /// Identifier of a link among those of its owner. It is never used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LinkId(pub u64);

@@ -121,7 +121,7 @@ impl Ask {
         self.stream().is_some() || matches!(self, Ask::Settle(_, true) | Ask::Leave(_))
     }
 
-    /// Returns whether the request is a change that can be made twice. A handover of the leader can
+    /// Returns whether the request is a change that can be made twice. A change of the leader can
     /// drop it without an answer. The streams themselves repeat what only reads.
     pub(super) fn is_idempotent(&self) -> bool {
         match self {

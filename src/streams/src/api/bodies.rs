@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use gnatsd_core::link::LOST;
 use serde::de::DeserializeOwned;
 
 use super::consumer::{ConsumerConfig, PriorityPolicy};
@@ -232,6 +233,8 @@ pub enum Ack<'a> {
     Term(Cow<'a, str>),
     /// The client has processed the message, and sends this pull request.
     Next(&'a [u8]),
+    /// A server has found no subscriber of this inbox for the delivery.
+    Lost(&'a [u8]),
     /// An unknown payload. The server confirms it, but it has no effect.
     Unknown,
 }
@@ -253,7 +256,7 @@ impl<'a> Ack<'a> {
                 json @ [b'{', ..] => parse_quickly(json).map_or(0, |nak: Nak| nak.delay.max(0)),
                 text => parse_duration(text).unwrap_or(0),
             }),
-            _ => Ack::Unknown,
+            _ => payload.strip_prefix(LOST).map_or(Ack::Unknown, Ack::Lost),
         }
     }
 }

@@ -1,14 +1,31 @@
-//! The pulls of a consumer at the end of a reign. They go on under the next leader, or they end.
+//! The pulls of a consumer at the end of a reign, or of the connection of their client.
 
 use std::collections::BTreeMap;
 
 use super::{Consumer, Context, Mode};
-use crate::api::{Credit, status};
+use crate::api::{Credit, Delivery, SECOND, status};
 use crate::format::Reader;
 use crate::interface::{LinkId, Nanos};
 use crate::links::protocol;
 
+/// Time after which a delivery that has reached nobody is repeated. Its client may be back by then.
+const LOST_WAIT: Nanos = SECOND / 2;
+
 impl Consumer {
+    /// Repeats a delivery soon that has found no subscriber of its `inbox`.
+    #[cold]
+    pub(super) fn note_lost_delivery(&mut self, lost: Delivery, inbox: &[u8], context: &Context) {
+        let due = context.now() + LOST_WAIT;
+        // A server that drops each delivery must not use up `max_deliver` at this pace.
+        let open = self.acks.get(lost.stream_seq);
+        if open.is_some_and(|it| it.deliveries == 1 && due < it.due) {
+            self.acks.postpone(lost.stream_seq, due);
+        }
+        if let Mode::Pull(pulls) = &mut self.mode {
+            pulls.inboxes_mut().note_lost(inbox, context);
+        }
+    }
+
     /// See [`Pulls::credits`](super::pulls::Pulls::credits).
     pub(crate) fn credits(&self, now: Nanos) -> BTreeMap<&[u8], Credit> {
         self.pulls().map(|it| it.credits(now)).unwrap_or_default()

@@ -156,6 +156,18 @@ impl Inboxes {
         }
     }
 
+    /// Notes that a delivery has found no subscriber, although the client may be back already.
+    pub(super) fn note_lost(&mut self, subject: &[u8], context: &Context) {
+        let known = (self.last.take_if(|it| *it.0 == *subject))
+            .or_else(|| self.new.remove_entry(subject))
+            .or_else(|| self.watched.remove_entry(subject));
+        if let Some((subject, mut inbox)) = known {
+            (inbox.is_absent, inbox.since) = (true, context.now());
+            inbox.interest = Interest::default();
+            self.note_doubtful(subject, inbox, context);
+        }
+    }
+
     fn watch(&mut self, subject: Box<[u8]>, inbox: Inbox) -> Option<&mut Inbox> {
         if self.watched.contains_key(&subject) {
             let known = self.watched.get_mut(&subject)?;

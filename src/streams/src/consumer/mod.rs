@@ -629,6 +629,10 @@ impl Consumer {
         if sequence > self.acks.position().stream_sequence {
             return false;
         }
+        if let Ack::Lost(inbox) = ack {
+            self.note_lost_delivery(delivery, inbox, context);
+            return true;
+        }
         self.acknowledged_at = now;
         self.active_at = now;
         match ack {
@@ -677,7 +681,7 @@ impl Consumer {
                 }
             }
             Ack::NakAll if matches!(self.mode, Mode::Push(_)) => self.retry_all(context),
-            Ack::Nak(_) | Ack::NakAll | Ack::Unknown => {}
+            Ack::Nak(_) | Ack::NakAll | Ack::Lost(_) | Ack::Unknown => {}
         }
         true
     }

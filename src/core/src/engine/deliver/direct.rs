@@ -1,6 +1,7 @@
 //! Delivers a message directly if nothing must be chosen, counted down or settled. Most messages
 //! have one receiver, or only receivers on other shards.
 
+use super::lost::report_lost;
 use super::{Feed, Reach};
 use crate::engine::Edge;
 use crate::engine::connections::{Connection, Output, Side, Wires};
@@ -317,6 +318,9 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         parts.cx.stats.crossed_out += 1;
     }
     parts.cx.stats.msgs_without_subscribers += u64::from(is_published && shards.is_empty());
+    if message.is_from_stream && shards.is_empty() {
+        report_lost(parts, &{ *message });
+    }
     feed.consume(message);
     if parts.peers.has_full_batch() {
         send_batches(parts, edge);

@@ -9,7 +9,7 @@
 //!
 //! `direct.rs` has the short way for a message that needs only one copy, or only other shards.
 //! On the shard for servers, `servers/` takes the place of `copy.rs`. `traces/` follows a message
-//! whose publisher asks for that.
+//! whose publisher asks for that, and `lost.rs` reports a job that reaches nobody.
 //!
 //! The pipeline does not predict whether a delivery is long. It starts on the stack with borrowed
 //! bytes, and moves to the heap only if its share of the turn ends (`held.rs`).
@@ -22,6 +22,7 @@ mod forward;
 mod groups;
 mod held;
 mod importers;
+mod lost;
 mod picks;
 mod pipeline;
 mod relay;

@@ -61,7 +61,7 @@ pub struct NewConnection {
     pub nonce: Option<Nonce>,
     /// Whether INFO has already been sent, as part of a TLS or WebSocket handshake.
     pub is_greeted: bool,
-    /// Whether INFO has changed since it was sent.
+    /// Whether INFO has changed since it was sent, or was sent before TLS.
     pub misses_info: bool,
     /// First bytes of the client, which the search for a PROXY header has taken from the socket.
     pub early_input: &'static [u8],

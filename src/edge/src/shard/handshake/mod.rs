@@ -346,8 +346,10 @@ impl Handshake {
         let is_first = !connection.is_greeted;
         let suite = layers.tls().and_then(Session::suite_number);
         connection.encryption = suite.map(|suite| Encryption { suite, is_first });
+        // async-nats trusts no INFO from before TLS, and waits for another one.
+        let is_untrusted = suite.is_some() && kind == PortKind::Client;
         connection.misses_info |= connection.is_greeted
-            && self.config.engine.info_for(kind) != current.engine.info_for(kind);
+            && (is_untrusted || self.config.engine.info_for(kind) != current.engine.info_for(kind));
         let ending = checked.map_or_else(Ending::tls_failure, |()| ending);
         (connection, ending)
     }

@@ -142,6 +142,25 @@ fn reconnect(clients: &mut Clients, world: &mut World) {
     clients.await_job(job, world);
 }
 
+/// A job does not wait for `ack_wait` if its worker reconnects while it is on its way.
+fn reconnect_in_a_delivery(clients: &mut Clients, way: Way, world: &mut World) {
+    let last = call(world, Message::api("STREAM.INFO.W", &Value::Null));
+    let last = last["state"]["last_seq"].as_u64().expect("a sequence");
+    let member = world.any();
+    world.ask(member, Intent::Other(Message::new("w.a", "job")));
+    world
+        .members
+        .run_turns(world.random.below(150), 5 * MILLISECOND);
+    let worker = clients.workers.iter_mut().find(|it| it.way == way);
+    let worker = worker.expect("a worker");
+    worker.unsubscribe(&mut world.members.hosts);
+    let time = world.millis(&[0, 1, 200]);
+    world.members.advance(time);
+    let member = world.any();
+    worker.reconnect(member, &mut world.members.hosts);
+    clients.await_job(last + 1, world);
+}
+
 /// A `consume` goes on after the death of the leader, also if it pulls while there is none.
 fn kill(clients: &mut Clients, leader: usize, world: &mut World) {
     clients.workers.retain(|it| it.way == Way::Consume);
@@ -188,6 +207,9 @@ pub(super) fn run(world: &mut World, _: usize) {
         kill(&mut clients, leader, world);
     } else {
         hand_over(&mut clients, (leader, stops), world);
+        world.recover();
+        let way = world.random.pick(&[Way::Consume, Way::Fetch]);
+        reconnect_in_a_delivery(&mut clients, way, world);
     }
     world.recover();
     reconnect(&mut clients, world);

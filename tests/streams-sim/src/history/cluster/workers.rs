@@ -67,11 +67,14 @@ impl Worker {
         (self.connection).write(hosts, format!("UNSUB {}\r\n", self.sid));
     }
 
-    /// Subscribes to the same inbox on a new connection. Like jnats, it does not pull again.
+    /// Subscribes to the same inbox on a new connection. Like jnats, it does not pull again, and
+    /// handles what the old one has brought.
     pub(super) fn reconnect(&mut self, member: usize, hosts: &mut Hosts) {
+        let arrived = Vec::from_iter(std::iter::from_fn(|| self.connection.receive(hosts)));
         self.connection = Connection::open(hosts, member, "A");
         self.is_disturbed = true;
         self.subscribe(hosts);
+        arrived.iter().for_each(|it| self.handle(&it.1, hosts));
     }
 
     fn pull(&mut self, hosts: &mut Hosts) {
@@ -88,36 +91,40 @@ impl Worker {
 
     pub(super) fn work(&mut self, hosts: &mut Hosts) {
         while let Some((_, message)) = self.connection.receive(hosts) {
-            let way = self.way;
-            let used = match (message.delivery(), message.status().get(..3)) {
-                (Some(delivery), _) => {
-                    let is_next = delivery.consumer_sequence == self.seen.len() as u64 + 1;
-                    let is_new = self.seen.insert(delivery.sequence);
-                    assert!(
-                        self.is_disturbed || is_next && is_new,
-                        "{way:?} gets {delivery:?}"
-                    );
-                    if way != Way::Ordered {
-                        let ack = Message::new(&message.reply, "+ACK");
-                        self.connection.publish(hosts, &ack, "");
-                    }
-                    1
-                }
-                (_, Some("100")) => 0,
-                (_, Some("503")) if self.is_disturbed => 0,
-                (_, Some("408")) if self.is_disturbed => {
-                    message.number("Nats-Pending-Messages").unwrap_or(0)
-                }
-                _ => panic!("{way:?} gets {message:?}"),
-            };
-            self.pending = self.pending.saturating_sub(used);
-            if way == Way::Fetch && self.pending == 0 {
-                self.unsubscribe(hosts);
-                self.sid += 1;
-                self.subscribe(hosts);
-            }
-            self.pull(hosts);
+            self.handle(&message, hosts);
         }
+    }
+
+    fn handle(&mut self, message: &Message, hosts: &mut Hosts) {
+        let way = self.way;
+        let used = match (message.delivery(), message.status().get(..3)) {
+            (Some(delivery), _) => {
+                let is_next = delivery.consumer_sequence == self.seen.len() as u64 + 1;
+                let is_new = self.seen.insert(delivery.sequence);
+                assert!(
+                    self.is_disturbed || is_next && is_new,
+                    "{way:?} gets {delivery:?}"
+                );
+                if way != Way::Ordered {
+                    let ack = Message::new(&message.reply, "+ACK");
+                    self.connection.publish(hosts, &ack, "");
+                }
+                1
+            }
+            (_, Some("100")) => 0,
+            (_, Some("503")) if self.is_disturbed => 0,
+            (_, Some("408")) if self.is_disturbed => {
+                message.number("Nats-Pending-Messages").unwrap_or(0)
+            }
+            _ => panic!("{way:?} gets {message:?}"),
+        };
+        self.pending = self.pending.saturating_sub(used);
+        if way == Way::Fetch && self.pending == 0 {
+            self.unsubscribe(hosts);
+            self.sid += 1;
+            self.subscribe(hosts);
+        }
+        self.pull(hosts);
     }
 }
 
