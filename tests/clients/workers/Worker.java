@@ -61,7 +61,7 @@ public class Worker {
 
         ConsumerContext fetched = js.getConsumerContext("JOBS", "java-fetch");
         repeat("fetch", number -> {
-            try (FetchConsumer batch = fetched.fetchMessages(10)) {
+            try (FetchConsumer batch = fetched.fetch(FetchConsumeOptions.DEFAULT_FETCH_OPTIONS)) {
                 for (Message job; (job = batch.nextMessage()) != null; ) {
                     work("fetch", job);
                 }

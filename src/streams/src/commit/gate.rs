@@ -14,6 +14,9 @@ use crate::services::{Account, Answer, Caller, Parcel};
 
 use crate::links::protocol;
 
+/// Bytes of answers from which a stream handles no request until they have left.
+const HELD_BYTES_MAX: usize = 16 << 20;
+
 /// Output that waits for one commit.
 #[derive(Default)]
 struct Held {
@@ -232,6 +235,11 @@ impl Gate {
         self.ready.len()
             + self.next.bytes()
             + self.in_flight.as_ref().map_or(0, |(_, held)| held.bytes())
+    }
+
+    /// Returns whether the answers so far leave no room for another one.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.held_bytes() > HELD_BYTES_MAX
     }
 
     /// Tells a publisher the sequence of its message. `end` has further fields of JSON in one line,

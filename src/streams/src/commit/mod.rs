@@ -259,7 +259,7 @@ impl Committer {
 
     /// Returns the bytes of the answers that wait for a commit.
     #[inline]
-    pub(crate) fn held_bytes(&self) -> usize {
+    fn held_bytes(&self) -> usize {
         self.gate.held_bytes()
     }
 

@@ -37,11 +37,21 @@ const COUNT_MAX: usize = 1024;
 const SUBJECT_BYTES_MAX: usize = 256;
 
 /// Most memory of an inbox, in bytes.
-const INBOX_BYTES: usize = 128 + SUBJECT_BYTES_MAX;
+const INBOX_BYTES: usize = 128 + 2 * SUBJECT_BYTES_MAX;
+
+/// Returns the part of a reply subject that all requests of a client have. jnats numbers them in
+/// a token behind its inbox.
+fn stem(subject: &[u8]) -> &[u8] {
+    let digits = subject.iter().rev().take_while(|it| it.is_ascii_digit());
+    let stem = subject[..subject.len() - digits.count()].strip_suffix(b".");
+    stem.filter(|it| it.contains(&b'.')).unwrap_or(subject)
+}
 
 /// What is known of the client behind an inbox.
 pub(super) struct Inbox {
-    /// The most that it has asked for at once.
+    /// The reply subject of its last request that has ended.
+    subject: Box<[u8]>,
+    /// What its first request has asked for, which is all that it keeps requested.
     credit: Credit,
     interest: Interest,
     has_heartbeats: bool,
@@ -56,12 +66,14 @@ pub(super) struct Inbox {
 impl Inbox {
     /// Describes the client of a request that ends now.
     pub(super) fn new(
+        subject: Box<[u8]>,
         credit: Credit,
         interest: Interest,
         has_heartbeats: bool,
         now: Nanos,
     ) -> Self {
         Self {
+            subject,
             credit,
             is_absent: interest.has_receivers() == Some(false),
             interest,
@@ -70,19 +82,23 @@ impl Inbox {
             since: now,
         }
     }
+
+    fn ask(&mut self, context: &Context) {
+        (self.interest).ask(context, &self.subject, Receivers::Any, 0);
+    }
 }
 
-type BySubject = BTreeMap<Box<[u8]>, Inbox>;
+type ByStem = BTreeMap<Box<[u8]>, Inbox>;
 
 /// The inboxes that have had a request.
 #[derive(Default)]
 pub(super) struct Inboxes {
     /// Those whose subscribers are checked after each change of interest.
-    watched: BySubject,
+    watched: ByStem,
     /// Those with one filled request so far. Most belong to a `fetch`, and are never used again.
-    new: BySubject,
+    new: ByStem,
     /// The latest of those, which costs a `fetch` no search.
-    last: Option<(Box<[u8]>, Inbox)>,
+    last: Option<Inbox>,
     max_waiting: usize,
     needs_poll: bool,
     /// Time of the last search for old inboxes, or of the first inbox since.
@@ -98,8 +114,13 @@ impl Inboxes {
         (self.watched.len() + self.new.len()) * INBOX_BYTES
     }
 
-    fn has_room(&self, subject: &[u8], count: usize) -> bool {
-        subject.len() <= SUBJECT_BYTES_MAX && count < COUNT_MAX.max(self.max_waiting)
+    fn is_full(&self, inboxes: &ByStem) -> bool {
+        inboxes.len() >= COUNT_MAX.max(self.max_waiting)
+    }
+
+    fn take_new(&mut self, key: &[u8]) -> Option<Inbox> {
+        let last = self.last.take_if(|it| stem(&it.subject) == key);
+        self.new.remove(key).or(last)
     }
 
     /// Notes a new request, and returns what is known of its subscribers.
@@ -111,82 +132,89 @@ impl Inboxes {
         context: &Context,
     ) -> Interest {
         self.max_waiting = max_waiting;
+        let key = stem(subject);
         if !has_heartbeats {
             // Such a client has given up its earlier request, and a status would end this one.
-            if (self.watched.get(subject)).is_some_and(|it| !it.has_heartbeats) {
-                self.watched.remove(subject);
+            if self.watched.get(key).is_some_and(|it| !it.has_heartbeats) {
+                self.watched.remove(key);
             }
-        } else if let Some(entry) =
-            (self.last.take_if(|it| *it.0 == *subject)).or_else(|| self.new.remove_entry(subject))
-        {
-            self.watch(entry.0, entry.1);
+        } else if let Some(inbox) = self.take_new(key) {
+            self.watch(inbox);
         }
-        let last = self.last.as_mut().filter(|it| *it.0 == *subject);
-        let Some(inbox) = last.map(|it| &mut it.1).or(self.watched.get_mut(subject)) else {
+        let watched = self.watched.get_mut(key);
+        let Some(inbox) = watched.or(self.last.as_mut().filter(|it| *it.subject == *subject))
+        else {
             return Interest::default();
         };
         inbox.is_repeated = true;
-        inbox.interest.inherit(context)
+        match *inbox.subject == *subject {
+            true => inbox.interest.inherit(context),
+            false => Interest::default(),
+        }
     }
 
     /// Notes a request that has got all its messages.
-    pub(super) fn note_filled(&mut self, subject: Box<[u8]>, inbox: Inbox) {
-        if let Some(known) = self.watched.get_mut(&subject) {
+    pub(super) fn note_filled(&mut self, inbox: Inbox) {
+        if let Some(known) = self.watched.get_mut(stem(&inbox.subject)) {
             if !known.is_absent && !known.interest.is_asking() {
+                known.subject = inbox.subject;
                 known.interest = inbox.interest;
             }
-        } else if let Some((subject, inbox)) = self.last.replace((subject, inbox))
+        } else if let Some(inbox) = self.last.replace(inbox)
             && inbox.has_heartbeats
+            && inbox.subject.len() <= SUBJECT_BYTES_MAX
         {
-            if !self.has_room(b"", self.new.len()) {
+            if self.is_full(&self.new) {
                 self.new.clear();
             }
-            if self.has_room(&subject, 0) {
-                self.start_sweeps(inbox.since);
-                self.new.entry(subject).or_insert(inbox);
-            }
+            self.start_sweeps(inbox.since);
+            self.new.entry(stem(&inbox.subject).into()).or_insert(inbox);
         }
     }
 
     /// Notes a request without a subscriber, or one whose last status may find none.
-    pub(super) fn note_doubtful(&mut self, subject: Box<[u8]>, inbox: Inbox, context: &Context) {
-        if let Some(inbox) = self.watch(subject.clone(), inbox) {
-            inbox.interest.ask(context, &subject, Receivers::Any, 0);
+    pub(super) fn note_doubtful(&mut self, inbox: Inbox, context: &Context) {
+        if let Some(inbox) = self.watch(inbox) {
+            inbox.ask(context);
             self.needs_poll = true;
         }
     }
 
     /// Notes that a delivery has found no subscriber, although the client may be back already.
     pub(super) fn note_lost(&mut self, subject: &[u8], context: &Context) {
-        let known = (self.last.take_if(|it| *it.0 == *subject))
-            .or_else(|| self.new.remove_entry(subject))
-            .or_else(|| self.watched.remove_entry(subject));
-        if let Some((subject, mut inbox)) = known {
-            (inbox.is_absent, inbox.since) = (true, context.now());
+        let key = stem(subject);
+        if let Some(mut inbox) = self.take_new(key).or_else(|| self.watched.remove(key)) {
+            inbox.is_absent = true;
+            inbox.since = context.now();
             inbox.interest = Interest::default();
-            self.note_doubtful(subject, inbox, context);
+            self.note_doubtful(inbox, context);
         }
     }
 
-    fn watch(&mut self, subject: Box<[u8]>, inbox: Inbox) -> Option<&mut Inbox> {
-        if self.watched.contains_key(&subject) {
-            let known = self.watched.get_mut(&subject)?;
-            if inbox.is_absent && !known.is_absent {
+    fn watch(&mut self, inbox: Inbox) -> Option<&mut Inbox> {
+        let key = Box::<[u8]>::from(stem(&inbox.subject));
+        if self.watched.contains_key(&key) {
+            let known = self.watched.get_mut(&key)?;
+            if inbox.is_absent {
                 *known = Inbox {
-                    credit: known.credit,
+                    // One status must stand for all numbered requests.
+                    credit: match known.subject == inbox.subject {
+                        true => known.credit,
+                        false => known.credit.plus(inbox.credit),
+                    },
                     is_repeated: known.is_repeated,
                     ..inbox
                 };
             }
             return Some(known);
         }
-        if !self.has_room(b"", self.watched.len()) {
+        if self.is_full(&self.watched) {
             // Cancelled fetches must not take the places of workers.
             self.watched.retain(|_, it| it.is_repeated);
         }
         self.start_sweeps(inbox.since);
-        let has_room = self.has_room(&subject, self.watched.len());
-        has_room.then(|| self.watched.entry(subject).or_insert(inbox))
+        let has_room = inbox.subject.len() <= SUBJECT_BYTES_MAX && !self.is_full(&self.watched);
+        has_room.then(|| self.watched.entry(key).or_insert(inbox))
     }
 
     fn start_sweeps(&mut self, now: Nanos) {
@@ -197,8 +225,8 @@ impl Inboxes {
 
     /// Asks for the subscribers of the watched inboxes, because subscriptions have changed.
     pub(super) fn ask(&mut self, context: &Context) {
-        for (subject, inbox) in &mut self.watched {
-            inbox.interest.ask(context, subject, Receivers::Any, 0);
+        for inbox in self.watched.values_mut() {
+            inbox.ask(context);
             self.needs_poll |= inbox.interest.is_asking();
         }
     }
@@ -212,7 +240,7 @@ impl Inboxes {
     pub(super) fn poll(&mut self, out: &mut Vec<u8>, now: Nanos) -> bool {
         let mut has_new_absence = false;
         if std::mem::take(&mut self.needs_poll) {
-            self.watched.retain(|subject, inbox| {
+            self.watched.retain(|_, inbox| {
                 inbox.interest.poll();
                 if inbox.interest.is_asking() {
                     self.needs_poll = true;
@@ -224,7 +252,7 @@ impl Inboxes {
                     has_new_absence |= is_absent;
                     if !is_absent {
                         let fields = inbox.credit.fields();
-                        protocol::status(out, subject, status::REQUEST_TIMEOUT, &fields);
+                        protocol::status(out, &inbox.subject, status::REQUEST_TIMEOUT, &fields);
                     }
                 }
                 is_absent || (inbox.is_repeated && inbox.has_heartbeats)
@@ -252,17 +280,20 @@ impl Inboxes {
 
     /// Returns the subjects whose clients may wait for this consumer, with their credits.
     pub(super) fn credits(&self, now: Nanos) -> impl Iterator<Item = (&[u8], Credit)> {
-        let last = self.last.iter().map(|it| (&it.0, &it.1));
-        let last = last.filter(move |(_, it)| it.has_heartbeats || now < it.since + BUSY_FOR);
-        let new = (self.new.iter()).filter(move |(_, it)| now < it.since + DELIVERY_TIME);
-        let all = new.take(DELIVERIES_MAX).chain(last).chain(&self.watched);
-        all.map(|it| (&**it.0, it.1.credit))
+        let last =
+            (self.last.iter()).filter(move |it| it.has_heartbeats || now < it.since + BUSY_FOR);
+        let new = (self.new.values()).filter(move |it| now < it.since + DELIVERY_TIME);
+        let all = new
+            .take(DELIVERIES_MAX)
+            .chain(last)
+            .chain(self.watched.values());
+        all.map(|it| (&*it.subject, it.credit))
     }
 
     /// Appends the watched inboxes for the next leader.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        for (subject, inbox) in &self.watched {
-            put_bytes(out, subject);
+        for inbox in self.watched.values() {
+            put_bytes(out, &inbox.subject);
             put_all(out, &[inbox.credit.messages, inbox.credit.bytes]);
             out.extend([inbox.has_heartbeats, inbox.is_repeated, inbox.is_absent].map(u8::from));
         }
@@ -270,8 +301,8 @@ impl Inboxes {
 
     /// Adds the next inbox of the previous leader.
     pub(super) fn take_over(&mut self, reader: &mut Reader, context: &Context) -> Option<()> {
-        let subject = reader.bytes()?.into();
         let inbox = Inbox {
+            subject: reader.bytes()?.into(),
             credit: Credit {
                 messages: reader.number()?,
                 bytes: reader.number()?,
@@ -282,7 +313,7 @@ impl Inboxes {
             is_absent: reader.flag()?,
             since: context.now(),
         };
-        self.note_doubtful(subject, inbox, context);
+        self.note_doubtful(inbox, context);
         Some(())
     }
 }

@@ -71,10 +71,10 @@ impl Pull {
     }
 
     /// Takes what is kept of a request that ends.
-    fn take_inbox(&mut self, now: Nanos) -> (Box<[u8]>, Inbox) {
+    fn take_inbox(&mut self, now: Nanos) -> Inbox {
+        let subject = std::mem::take(&mut self.reply);
         let interest = std::mem::take(&mut self.interest);
-        let inbox = Inbox::new(self.asked, interest, self.has_heartbeats(), now);
-        (std::mem::take(&mut self.reply), inbox)
+        Inbox::new(subject, self.asked, interest, self.has_heartbeats(), now)
     }
 
     /// Appends the request for the next leader, whose clock has another start.
@@ -249,8 +249,9 @@ impl Pulls {
         }
         request.group = String::new();
         request.id = request.id.chars().take(PIN_BYTES_MAX).collect();
-        let (has_heartbeats, max_waiting) = (request.idle_heartbeat > 0, config.max_waiting);
-        let known = (self.inboxes).note_request(reply, has_heartbeats, max_waiting as _, context);
+        let has_heartbeats = request.idle_heartbeat > 0;
+        let max_waiting = config.max_waiting as usize;
+        let known = (self.inboxes).note_request(reply, has_heartbeats, max_waiting, context);
         let previous = self.waiting.back().filter(|pull| *pull.reply == *reply);
         let pull = Pull {
             reply: reply.into(),
@@ -316,8 +317,7 @@ impl Pulls {
                 self.needs_poll |= pull.interest.poll();
                 let is_absent = pull.interest.has_receivers() == Some(false);
                 if is_absent {
-                    let (subject, inbox) = pull.take_inbox(now);
-                    self.inboxes.note_doubtful(subject, inbox, context);
+                    self.inboxes.note_doubtful(pull.take_inbox(now), context);
                 }
                 !is_absent
             });
@@ -411,8 +411,7 @@ impl Pulls {
             }
         }
         if pull.request.batch == 0 {
-            let (subject, inbox) = pull.take_inbox(now);
-            self.inboxes.note_filled(subject, inbox);
+            self.inboxes.note_filled(pull.take_inbox(now));
             self.waiting.pop_front();
         } else if self.count() > 1
             && let Some(pull) = self.waiting.pop_front()
@@ -463,8 +462,7 @@ impl Pulls {
                 if pull.expires_at <= now {
                     pull.end(status::REQUEST_TIMEOUT, outlet);
                     if pull.has_heartbeats() {
-                        let (subject, inbox) = pull.take_inbox(now);
-                        self.inboxes.note_doubtful(subject, inbox, context);
+                        self.inboxes.note_doubtful(pull.take_inbox(now), context);
                     }
                 } else if pull.due() <= now {
                     pull.sent_at = now;

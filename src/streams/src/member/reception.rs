@@ -32,6 +32,12 @@ fn is_repeatable(caller: &Caller) -> bool {
             && !has("durable_name"))
 }
 
+/// Returns whether a request may wait for a new leader. A library deletes its ordered consumer
+/// after a reconnect, and that leader refuses the deletion of any other.
+fn may_wait(caller: &Caller) -> bool {
+    is_repeatable(caller) || caller.call().starts_with(b"CONSUMER.DELETE.")
+}
+
 /// Adapts the `error` with which this member answers in place of a missing leader to the request.
 fn error_for(caller: &Caller, error: ApiError, cluster: &Cluster) -> ApiError {
     let call = caller.call();
@@ -76,6 +82,7 @@ enum Verdict {
     Stream,
     Catalogue,
     Wait,
+    WaitForLeader,
     Refuse(ApiError),
     Ignore,
 }
@@ -192,7 +199,7 @@ impl Reception {
             }
             None => match watch.refusal(&cluster, existing) {
                 Some(error) => Verdict::Refuse(error_for(caller, error, &cluster)),
-                None if may_answer_soon && is_repeatable(caller) => Verdict::Wait,
+                None if may_answer_soon && may_wait(caller) => Verdict::WaitForLeader,
                 None => Verdict::Ignore,
             },
         }
@@ -221,7 +228,8 @@ impl Reception {
                 return Some((caller, level));
             }
             Verdict::Refuse(error) => caller.refuse_unparsed(account, error),
-            Verdict::Wait if self.cluster.now() < deadline => {
+            verdict @ (Verdict::Wait | Verdict::WaitForLeader) if self.cluster.now() < deadline => {
+                caller.may_be_repeat |= matches!(verdict, Verdict::WaitForLeader);
                 let waiting = self
                     .waiting
                     .entry(account.name().to_owned())
@@ -235,7 +243,7 @@ impl Reception {
                     waiting.requests.push((deadline, (caller, level)));
                 }
             }
-            Verdict::Wait | Verdict::Ignore => {}
+            Verdict::Wait | Verdict::WaitForLeader | Verdict::Ignore => {}
         }
         None
     }

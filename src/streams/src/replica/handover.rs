@@ -52,12 +52,14 @@ impl Handover {
         let reign = home.view().reign;
         home.send_to_all(&mail::about(OFFER, &[reign]));
         let term = home.group.borrow().term();
+        let relay = Relay::open(stream.relay_parts());
+        stream.resign(None);
         Self {
             reign,
             term,
             deadline: home.now() + TIME_MAX,
             phase: Phase::Vacant,
-            relay: stream.hand_over(),
+            relay,
         }
     }
 
@@ -93,14 +95,14 @@ impl Handover {
             Phase::Vacant if home.group.borrow().has_reign_after(self.term) => return true,
             Phase::Meeting(successor, flush) => {
                 if flush.has_ended(links) {
-                    self.relay.unsubscribe(stream);
+                    self.relay.unsubscribe(&mut stream.relay_parts());
                     self.phase = Phase::Parting(successor.clone(), home.account.flush());
                 }
             }
             Phase::Parting(successor, flush) => {
                 if flush.has_ended(links) {
                     let mut out = mail::about(RELAYED, &[self.reign]);
-                    self.relay.encode(stream, &mut out);
+                    self.relay.encode(home.now(), &mut out);
                     home.group.borrow_mut().send_mail(successor.clone(), out);
                     self.phase = Phase::Sent;
                 }
@@ -116,7 +118,7 @@ impl Handover {
     /// Drops the relay, whether or not a successor has it.
     pub(super) fn end(self, stream: &mut Stream, home: &Home) {
         self.relay
-            .end(matches!(self.phase, Phase::TakenOver), stream);
+            .end(matches!(self.phase, Phase::TakenOver), stream.relay_parts());
         if !home.view().may_serve {
             stream.gate().send_farewells();
         }

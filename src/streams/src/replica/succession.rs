@@ -95,7 +95,7 @@ impl Succession {
                     if let Some(fence) = barrier.late_fence(links) {
                         stream.mailbox().set_late_fence(Some(fence));
                     }
-                    stream.take_over(relayed);
+                    stream.relay_parts().take_over(relayed);
                     home.send_to_all(&mail::about(PULLS_ENDED, &[self.offer.reign]));
                     return Some(true);
                 }

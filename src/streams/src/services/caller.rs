@@ -53,6 +53,8 @@ pub(crate) struct Caller {
     pub(crate) identity: String,
     /// Whether this member has got the request as the leader of the catalogue.
     pub(crate) is_for_catalogue: bool,
+    /// Whether it has waited for a leader, so that an earlier one may have handled it.
+    pub(crate) may_be_repeat: bool,
     /// For the deletion of a stream, the request to purge its account, and the asking account.
     pub(crate) purge: Option<Rc<(Rc<Account>, Caller)>>,
 }

@@ -88,7 +88,7 @@ pub(super) async fn answer(
             });
         }
         StreamCall::Consumer(name, call) => {
-            let (body, identity) = consumers.call(caller.kind, &name, call).await?;
+            let (body, identity) = consumers.call(caller, &name, call).await?;
             return Ok(Reply {
                 body,
                 identity,

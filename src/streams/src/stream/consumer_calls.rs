@@ -20,7 +20,7 @@ use crate::files::ConsumerDefinition;
 use crate::interface::{Nanos, Narrowing};
 use crate::links::protocol::{self, Message};
 use crate::links::{Address, Purpose};
-use crate::services::{Account, Demand};
+use crate::services::{Account, Caller, Demand};
 use crate::store::{Fault, Store};
 
 /// Returns whether a stream removes finished jobs, and replaces none by a newer one of its subject.
@@ -525,15 +525,22 @@ impl ConsumerCalls<'_> {
         page.with_details("consumers", ids.into_iter().map(info))
     }
 
-    /// Handles a request for one consumer. Returns the response of the type `kind`, and the
-    /// identity of the stream if a mirror or source is told it.
+    /// Handles a request for one consumer. Returns the response, and the identity of the stream if
+    /// a mirror or source is told it.
     pub(super) async fn call(
         &mut self,
-        kind: &str,
+        caller: &Caller,
         name: &str,
         call: ConsumerCall,
     ) -> Result<(Vec<u8>, String), Failure> {
+        let kind = caller.kind;
         let found = self.contents.consumers().find(name);
+        // The earlier leader may have deleted the consumer, and then created it again.
+        let is_ordered = found.is_some_and(|id| self.consumer(id).config().is_ordered());
+        refuse_if(
+            caller.may_be_repeat && matches!(call, ConsumerCall::Delete) && !is_ordered,
+            ApiError::TEMPORARILY_UNAVAILABLE,
+        )?;
         let id = found.ok_or(ApiError::CONSUMER_NOT_FOUND)?;
         let config = self.consumer(id).config();
         let body = match call {

@@ -316,7 +316,8 @@ impl FastBatches {
         let timeout = account.services().options().limits.batch.timeout;
         let abandoned_at = account.runtime().now().saturating_add(timeout);
         for _ in 0..reader.number()? {
-            let (id, step) = (reader.bytes()?, reader.number().filter(|it| *it > 0)?);
+            let id = reader.bytes()?;
+            let step = reader.number().filter(|it| *it > 0)?;
             let numbers = (reader.number()?, reader.number()?, reader.number()?);
             if self.open(id, step, reader.flag()?, account).is_ok() {
                 let batch = self.by_id.get_mut(id)?;

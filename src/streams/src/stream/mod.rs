@@ -52,7 +52,7 @@ pub(crate) use self::mailbox::{Command, Item, Mailbox};
 use self::publish::{Buffers, Intake};
 use self::reading::Outage;
 pub(crate) use self::reading::open_first;
-pub(crate) use self::relay::Relay;
+pub(crate) use self::relay::{Relay, RelayParts};
 use self::sources::Sources;
 use self::stage::Stage;
 pub(crate) use self::stage::Timers;
@@ -72,9 +72,6 @@ use crate::replicator::Replicator;
 use crate::runtime::{NEVER, Panic, Runtime, TaskId, catch_panic, until};
 use crate::services::{Account, Caller};
 use crate::store::{Fault, Store};
-
-/// Bytes of answers from which a stream handles no request until they have left.
-const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// A stream with its consumers.
 pub(crate) struct Stream {
@@ -770,7 +767,7 @@ impl Stream {
 
     /// Waits before a request until the answers so far leave room for another one.
     async fn await_room(&mut self) {
-        if self.committer.held_bytes() > HELD_BYTES_MAX {
+        if self.committer.gate().is_crowded() {
             Box::pin(self.commit_or_recover()).await;
         }
         let links = self.account.services().links();
@@ -832,6 +829,17 @@ impl Stream {
 
     pub(crate) fn replicator(&self) -> &Replicator {
         self.writer.replicator().expect("the stream is a replica")
+    }
+
+    pub(crate) fn relay_parts(&mut self) -> RelayParts<'_> {
+        RelayParts {
+            account: &self.account,
+            mailbox: &self.mailbox,
+            contents: &mut self.contents,
+            gate: self.committer.gate(),
+            intake: &mut self.intake,
+            subscriptions: &mut self.subscriptions,
+        }
     }
 
     /// Returns whether a replica has changes that are not committed.

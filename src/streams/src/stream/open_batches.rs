@@ -184,7 +184,8 @@ impl OpenBatches {
     pub(super) fn take_over(&mut self, reader: &mut Reader, account: &Account) -> Option<()> {
         let timeout = account.services().options().limits.batch.timeout;
         for _ in 0..reader.number()? {
-            let (id, bytes) = (reader.bytes()?, reader.count()?);
+            let id = reader.bytes()?;
+            let bytes = reader.count()?;
             let messages = (0..reader.number()?).map(|_| {
                 Some(Staged {
                     subject: reader.bytes()?.into(),

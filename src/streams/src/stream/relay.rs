@@ -9,15 +9,28 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use gnatsd_core::gateway::unwrapped;
 
-use super::Stream;
-use super::mailbox::{Command, Item};
+use super::mailbox::{Command, Item, Mailbox};
+use super::publish::Intake;
 use super::subscriptions::Subscriptions;
 use crate::api::{Credit, Request, status};
+use crate::commit::Gate;
 use crate::consumer::{ConsumerId, Consumers};
+use crate::contents::Contents;
 use crate::format::{Reader, put_all, put_bytes};
+use crate::interface::Nanos;
 use crate::links::protocol::{self, Message};
 use crate::links::{Address, Purpose};
-use crate::services::Caller;
+use crate::services::{Account, Caller};
+
+/// The parts of a stream that a relay comes from, or goes to.
+pub(crate) struct RelayParts<'a> {
+    pub(super) account: &'a Account,
+    pub(super) mailbox: &'a Mailbox,
+    pub(super) contents: &'a mut Contents,
+    pub(super) gate: &'a mut Gate,
+    pub(super) intake: &'a mut Intake,
+    pub(super) subscriptions: &'a mut Subscriptions,
+}
 
 /// What outlasts a reign until its successor has it.
 pub(crate) struct Relay {
@@ -60,6 +73,21 @@ fn digest(purpose: Purpose, message: Message) -> u64 {
 }
 
 impl Relay {
+    /// Takes the subscriptions and the clients of a stream whose changes are all committed. It must
+    /// then resign.
+    pub(crate) fn open(stream: RelayParts) -> Self {
+        let mut batches = Vec::new();
+        stream.intake.encode_batches(&mut batches);
+        stream.gate.set_relaying(true);
+        Self {
+            subscriptions: std::mem::take(stream.subscriptions),
+            consumers: stream.contents.take_consumers(),
+            batches,
+            input: Vec::new(),
+            is_subscribed: true,
+        }
+    }
+
     /// Keeps a message for the successor.
     pub(crate) fn hold(&mut self, address: Address, message: Message) {
         use Purpose::*;
@@ -91,17 +119,18 @@ impl Relay {
     }
 
     /// Ends all subscriptions. Some messages can still be on their way.
-    pub(crate) fn unsubscribe(&mut self, stream: &mut Stream) {
-        if std::mem::take(&mut self.is_subscribed) {
-            let gate = stream.committer.gate();
-            self.subscriptions.update(None, &stream.account, gate);
-            self.consumers
-                .unsubscribe(&mut stream.consumers().parts().2);
-        }
+    pub(crate) fn unsubscribe(&mut self, stream: &mut RelayParts) {
+        self.is_subscribed = false;
+        self.subscriptions.update(None, stream.account, stream.gate);
+        let context = &mut stream
+            .contents
+            .with_consumers(stream.account, stream.gate)
+            .2;
+        self.consumers.unsubscribe(context);
     }
 
-    /// Appends all that [`Stream::take_over`] needs.
-    pub(crate) fn encode(&self, stream: &Stream, out: &mut Vec<u8>) {
+    /// Appends all that [`RelayParts::take_over`] needs.
+    pub(crate) fn encode(&self, now: Nanos, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.batches);
         let ids = self.consumers.ids();
         put_all(out, &[ids.len() as u64]);
@@ -109,17 +138,19 @@ impl Relay {
             let consumer = self.consumers.get(id);
             put_all(out, &[id]);
             put_bytes(out, consumer.config().name.as_bytes());
-            put_bytes(out, &consumer.encode_pulls(stream.runtime().now()));
+            put_bytes(out, &consumer.encode_pulls(now));
         }
         out.extend_from_slice(&self.input);
     }
 
     /// Drops everything. Unless a successor `has_taken_over`, the farewells let all pulls ask
     /// again. Other clients get no error, because a successor may have handled their messages.
-    pub(crate) fn end(mut self, has_taken_over: bool, stream: &mut Stream) {
-        self.unsubscribe(stream);
-        let mut calls = stream.consumers();
-        let context = &mut calls.parts().2;
+    pub(crate) fn end(mut self, has_taken_over: bool, mut stream: RelayParts) {
+        self.unsubscribe(&mut stream);
+        let context = &mut stream
+            .contents
+            .with_consumers(stream.account, stream.gate)
+            .2;
         if has_taken_over {
             self.consumers.forget_pulls();
         } else {
@@ -135,32 +166,18 @@ impl Relay {
     }
 }
 
-impl Stream {
-    /// Ends a reign whose changes are all committed, but stays subscribed.
-    pub(crate) fn hand_over(&mut self) -> Relay {
-        let mut relay = Relay {
-            subscriptions: std::mem::take(&mut self.subscriptions),
-            consumers: self.contents.take_consumers(),
-            batches: Vec::new(),
-            input: Vec::new(),
-            is_subscribed: true,
-        };
-        self.intake.encode_batches(&mut relay.batches);
-        self.resign(None);
-        self.gate().set_relaying(true);
-        relay
-    }
-
+impl RelayParts<'_> {
     /// Goes on with what the [`Relay`] of the previous reign has encoded. This reign must not have
     /// handled any input, and must have its own copies of all that the relay has.
-    pub(crate) fn take_over(&mut self, bytes: &[u8]) -> Option<()> {
+    pub(crate) fn take_over(self, bytes: &[u8]) -> Option<()> {
         let reader = &mut Reader(bytes);
         self.intake.take_over_batches(reader)?;
         let mut ids = BTreeMap::new();
         for _ in 0..reader.number()? {
-            let (old, name, pulls) = (reader.number()?, reader.text()?, reader.bytes()?);
-            let mut calls = self.consumers();
-            let (consumers, _, context) = calls.parts();
+            let old = reader.number()?;
+            let name = reader.text()?;
+            let pulls = reader.bytes()?;
+            let (consumers, _, context) = self.contents.with_consumers(self.account, self.gate);
             if let Some(id) = consumers.find(name) {
                 consumers.wake(id)?.take_over_pulls(pulls, &context)?;
                 ids.insert(old, id);
@@ -195,7 +212,7 @@ impl Stream {
     }
 
     fn add_relayed(&self, (purpose, id, message): Input) {
-        let task = self.task();
+        let task = self.mailbox.task();
         if purpose != Purpose::Api {
             return (self.mailbox).push_message(Address { purpose, task, id }, message);
         }

@@ -31,6 +31,8 @@ pub(super) struct Worker {
     /// Start of its inboxes.
     prefix: String,
     sid: usize,
+    /// The number of its pulls, if it numbers their reply subjects like jnats.
+    pulls: Option<u64>,
     pending: u64,
     /// The sequences that it has got.
     pub(super) seen: BTreeSet<u64>,
@@ -45,6 +47,7 @@ impl Worker {
             connection: Connection::open(hosts, member, "A"),
             prefix: format!("{prefix}.{way:?}"),
             sid: 0,
+            pulls: member.is_multiple_of(2).then_some(0),
             pending: 0,
             seen: BTreeSet::new(),
             is_disturbed: false,
@@ -54,12 +57,18 @@ impl Worker {
         worker
     }
 
-    fn inbox(&self) -> String {
-        format!("{}.{}", self.prefix, self.sid)
+    fn inbox(&self, last: impl Fn(u64) -> String) -> String {
+        let number = self.pulls.map(|it| format!(".{}", last(it)));
+        format!(
+            "{}.s{}{}",
+            self.prefix,
+            self.sid,
+            number.unwrap_or_default()
+        )
     }
 
     fn subscribe(&self, hosts: &mut Hosts) {
-        let line = format!("SUB {} {}\r\n", self.inbox(), self.sid);
+        let line = format!("SUB {} {}\r\n", self.inbox(|_| "*".to_owned()), self.sid);
         self.connection.write(hosts, line);
     }
 
@@ -84,9 +93,11 @@ impl Worker {
             _ => return,
         };
         self.pending += batch;
+        self.pulls = self.pulls.map(|it| it + 1);
         let body = json!({"batch": batch, "expires": 30 * SECOND, "idle_heartbeat": 15 * SECOND});
         let pull = Message::api(&format!("CONSUMER.MSG.NEXT.W.{:?}", self.way), &body);
-        self.connection.publish(hosts, &pull, &self.inbox());
+        self.connection
+            .publish(hosts, &pull, &self.inbox(|it| it.to_string()));
     }
 
     pub(super) fn work(&mut self, hosts: &mut Hosts) {

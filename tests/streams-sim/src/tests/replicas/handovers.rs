@@ -1,7 +1,7 @@
 //! The messages, pulls and gets of clients across a change of the leader, on members with routes.
 
 use super::*;
-use crate::members::{Members, hosts};
+use crate::members::{Connection, Members, hosts};
 
 const ASK_AGAIN: &str = "408 Request Timeout";
 
@@ -249,4 +249,49 @@ fn no_get_fails_in_a_handover() {
             assert_ne!(info["cluster"]["leader"], format!("n{leader}"));
         });
     }
+}
+
+#[test]
+fn deletion_without_a_leader_is_answered_and_ends_only_an_ordered_consumer() {
+    with_members(|members, leader, follower| {
+        let ordered = json!({
+            "durable_name": "", "ack_policy": "none", "mem_storage": true, "num_replicas": 1,
+        });
+        call(members, follower, consumer_request("S", "O", ordered));
+        members.kill(leader, false);
+        members.advance(150 * MILLISECOND);
+        let deletions = ["O", "C"].map(|it| format!("CONSUMER.DELETE.S.{it}"));
+        let numbers = deletions.map(|it| members.ask(follower, Message::api(&it, &Value::Null)));
+        members.advance(SECOND);
+        let [ordered, durable] = numbers.map(|it| members.calls[it].answers[0].json());
+        assert_eq!(ordered["success"], true);
+        assert_eq!(durable["error"]["err_code"], 10008);
+    });
+}
+
+#[test]
+fn slow_workers_that_number_their_pulls_go_on_after_a_kill() {
+    with_members(|members, leader, follower| {
+        let connection = Connection::open(&mut members.hosts, follower, "A");
+        let mut workers = Vec::from_iter((0..40).map(|it| format!("inbox.w{it}")));
+        connection.write(&mut members.hosts, "SUB inbox.> 1\r\n");
+        let body = json!({"batch": 1, "expires": 30 * SECOND, "idle_heartbeat": 15 * SECOND});
+        let pull = Message::api("CONSUMER.MSG.NEXT.S.C", &body);
+        for (number, worker) in [1, 2]
+            .iter()
+            .flat_map(|n| workers.iter().map(move |w| (n, w)))
+        {
+            call(members, follower, Message::new("s.a", "job"));
+            connection.publish(&mut members.hosts, &pull, &format!("{worker}.{number}"));
+        }
+        members.advance(5 * SECOND);
+        members.kill(leader, false);
+        members.advance(2 * SECOND);
+        let mut connection = connection;
+        while let Some((_, message)) = connection.receive(&mut members.hosts) {
+            let is_told = |it: &String| message.subject.starts_with(&format!("{it}."));
+            workers.retain(|it| message.status() != ASK_AGAIN || !is_told(it));
+        }
+        assert_eq!(workers, [""; 0]);
+    });
 }
