@@ -117,6 +117,14 @@ groups:
           summary: "{{ $labels.server_id }}: The catalogue of streams has no leader or is not current{{ with $labels.item }} ({{ . }}){{ end }}."
           description: "Start a majority of the members with their stores, and check their routes. Only if a majority is lost for good, run \"gnatsd -c FILE --rescue NAME,NAME\" with the lost members, and reload. That can lose messages."
 
+      - alert: GnatsdDiskFailing
+        expr: gnatsd_health_cause{cause="disk_failing"} == 1
+        for: 0m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.server_id }}: The disk reports errors{{ with $labels.item }} ({{ . }}){{ end }}."
+          description: "Repair the device or the mount of the store directory."
+
       - alert: GnatsdStreamFailed
         expr: gnatsd_health_cause{cause="streams_failed"} == 1
         for: 1m

@@ -50,7 +50,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// Function that provokes the cause with this name and ends it.
 type Case = fn(&str);
 
-const CASES: [(&str, Case); 54] = [
+const CASES: [(&str, Case); 55] = [
     ("shard_silent", |cause| silent_thread(cause, "shard-0")),
     ("streams_silent", |cause| silent_thread(cause, "streams")),
     ("stopping", stopping),
@@ -64,6 +64,7 @@ const CASES: [(&str, Case); 54] = [
     ("store_unreadable", store_unreadable),
     ("plain_files", plain_files),
     ("streams_loading", streams_loading),
+    ("disk_failing", disk_failing),
     ("streams_failed", streams_failed),
     ("member_superseded", rescue::superseded),
     ("member_removed", rescue::removed),
@@ -298,6 +299,19 @@ fn disk_full(cause: &str) {
     watched.expect(cause, Effect::None);
     fs::remove_file(filler).unwrap();
     watched.expect_end(cause);
+}
+
+/// Each `fdatasync` fails, which is the call after `fsync`. An empty store starts without one.
+fn disk_failing(cause: &str) {
+    let store = TempDir::new().unwrap();
+    let conf = streams_in(&store, "");
+    let program = FAILING_SYNCS
+        .replace("74 if", "75 if")
+        .replace("else 82", "else 83");
+    let watched = Watched::start(with_conf(&conf).wrapper(&["python3", "-c", &program]));
+    watched.expect(cause, Effect::StreamDown);
+    drop(watched);
+    Watched::start(with_conf(&conf)).expect_healthy();
 }
 
 fn disk_slow(cause: &str) {

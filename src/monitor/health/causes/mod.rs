@@ -34,6 +34,7 @@ pub(in crate::monitor) const KINDS: &[Kind] = &[
     catalogue::IMPORT_PENDING,
     catalogue::CLUSTER_FOUNDING,
     catalogue::CATALOGUE_UNAVAILABLE,
+    store::DISK_FAILING,
     streams::STREAMS_FAILED,
     streams::STREAM_LEADERLESS,
     streams::REPLICA_BEHIND,

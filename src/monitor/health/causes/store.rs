@@ -106,6 +106,23 @@ pub(super) const PLAIN_FILES: Kind = Kind {
     ..Kind::NEW
 };
 
+/// A member has `member_ill` instead.
+pub(super) const DISK_FAILING: Kind = Kind {
+    name: "disk_failing",
+    gravity: Gravity::StreamDown,
+    title: "the disk reports errors",
+    remedy: "Repair the device or the mount of the store directory.",
+    section: "streams",
+    alert: Some(("GnatsdDiskFailing", "0m")),
+    find: |facts, found| {
+        if let (Some(error), None) = (&facts.report.disk_failure, &facts.report.cluster) {
+            let text = format!("The store cannot be written, so /healthz fails: {error}.");
+            found.add("", text);
+        }
+    },
+    ..Kind::NEW
+};
+
 pub(super) const DISK_FULL: Kind = Kind {
     name: "disk_full",
     gravity: Gravity::Critical,

@@ -106,8 +106,9 @@ pub(crate) fn restore_reserve(disk: &dyn Disk, bytes: usize) -> bool {
     !result.is_err_and(|error| is_full(&error))
 }
 
-/// Overwrites a page of the reserve and syncs it, so that an idle disk shows its speed.
-pub(crate) fn exercise_disk(disk: &dyn Disk) {
+/// Overwrites a page of the reserve and syncs it, so that an idle disk shows its speed and errors.
+pub(crate) fn exercise_disk(disk: &dyn Disk) -> io::Result<()> {
     let path = path(0);
-    let _ = (disk.write(&path, 0, &[0; PAGE_BYTES])).and_then(|()| disk.sync(&path));
+    disk.write(&path, 0, &[0; PAGE_BYTES])?;
+    disk.sync(&path)
 }

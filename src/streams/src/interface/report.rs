@@ -52,6 +52,8 @@ pub struct Report {
     pub rest: Option<ReportPlace>,
     /// Whether the streams cannot be listed on the disk, so that none is served.
     pub is_store_unreadable: bool,
+    /// The error with which the disk has refused the last of the regular test writes.
+    pub disk_failure: Option<String>,
     /// Why the store is not served, if it is encrypted or should be.
     pub locked: Option<String>,
     /// Path of a file of nats-server that is plain, although the store has a key.

@@ -23,8 +23,8 @@ use self::long_jobs::LongJobs;
 pub(crate) use self::panics::{Guarded, Panic, catch_panic};
 pub(crate) use self::schedule::{Schedule, Scheduled};
 pub(crate) use self::share::Share;
-pub(crate) use self::watch::DiskSample;
 use self::watch::DiskWatch;
+pub(crate) use self::watch::{DiskSample, is_disk_failure};
 use crate::interface::{
     Disk, DiskJob, DiskResult, JobOutput, JobValue, Mutant, Nanos, Rule, Setup,
 };

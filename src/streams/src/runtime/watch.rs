@@ -96,7 +96,7 @@ impl DiskWatch {
 }
 
 /// Returns whether an error concerns the disk, and not only one name or the free space.
-fn is_failure(error: &io::Error) -> bool {
+pub(crate) fn is_disk_failure(error: &io::Error) -> bool {
     !matches!(
         error.kind(),
         ErrorKind::NotFound
@@ -120,7 +120,7 @@ struct WatchedDisk<'a> {
 impl WatchedDisk<'_> {
     fn count<T>(&self, result: io::Result<T>) -> io::Result<T> {
         self.progress.calls.fetch_add(1, Relaxed);
-        if result.as_ref().is_err_and(is_failure) {
+        if result.as_ref().is_err_and(is_disk_failure) {
             self.progress.has_failed.store(true, Relaxed);
         }
         result

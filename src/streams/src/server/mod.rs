@@ -2,6 +2,7 @@
 
 mod deferred;
 mod dry_run;
+mod exercise;
 mod holds;
 mod input;
 mod old_files;
@@ -16,6 +17,7 @@ use std::rc::Rc;
 
 use self::deferred::Deferred;
 pub use self::dry_run::{DryRunMember, dry_run};
+use self::exercise::Exercise;
 use self::holds::Holds;
 use self::input::Refusals;
 use self::old_files::OldFilesWatch;
@@ -68,6 +70,7 @@ pub struct Streams {
     /// When links that the server has closed are opened again.
     reopen_at: Nanos,
     scanner: Scanner,
+    exercise: Exercise,
     /// The earliest time at which `reopen_at` or the scanner can be due.
     rare_work_at: Nanos,
     space_job: Option<Job<bool>>,
@@ -97,6 +100,7 @@ impl Streams {
             awaited_version: None,
             reopen_at: NEVER,
             scanner: Scanner::default(),
+            exercise: Exercise::default(),
             rare_work_at: 0,
             space_job: None,
             space_check_at: 0,
@@ -140,6 +144,7 @@ impl Streams {
         let timer = self
             .check_interest(now)
             .min(self.check_space(now))
+            .min(self.exercise_disk())
             .min(self.start.retry_at())
             .min(self.old_files.run(&self.services, phase))
             .min(self.shared_writer.run(&self.services, &self.groups))
@@ -447,6 +452,15 @@ impl Streams {
                 .command(LinkCommand::AwaitInterestChange(version));
         }
         NEVER
+    }
+
+    /// Exercises the disk while the store is open. Returns the time of the next call.
+    #[inline]
+    fn exercise_disk(&mut self) -> Nanos {
+        match self.phase == Phase::Running && !self.start.is_failing() {
+            true => self.exercise.run(&self.services, !self.groups.is_empty()),
+            false => NEVER,
+        }
     }
 
     /// Finds out whether a full disk has space again. Returns the time of the next call.

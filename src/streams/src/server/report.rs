@@ -35,6 +35,7 @@ impl Streams {
             locked: self.start.locked(),
             exposed_file: self.old_files.exposed_file(),
             is_disk_full: self.services.is_disk_full() || self.groups.lack_room(),
+            disk_failure: self.exercise.failure().cloned(),
             failed_streams: self.start.has_failed().into(),
             lost_messages: self.services.lost_messages(),
             refused_messages: self.refusals.count(),

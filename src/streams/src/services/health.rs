@@ -79,7 +79,7 @@ enum Phase {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HealthReport {
     phase: Phase,
-    /// The longest recent stall of the disk in ticks, or `None` if the disk is idle.
+    /// The longest recent stall of the disk in ticks, or `None` without a recent sync.
     stalled_ticks: Option<u32>,
 }
 
@@ -186,9 +186,8 @@ impl MemberHealth {
         self.missing_bytes
     }
 
-    /// Returns whether the disk has recently been slower than the others. It then needs work until
-    /// it is either ill or fast again, or a member with little to do would be found out only by
-    /// clients.
+    /// Returns whether the disk has recently been slower than the others. It then needs work
+    /// without a break until it is either ill or fast again.
     pub(crate) fn needs_exercise(&self) -> bool {
         self.slow_ticks > 0
     }
@@ -267,7 +266,7 @@ impl MemberHealth {
         self.is_slow = self.slow_ticks == ILL_TICKS || (self.is_slow && self.slow_ticks > 0);
     }
 
-    /// Returns whether most of the disks with work are much faster. An idle one proves nothing.
+    /// Returns whether most of the disks whose speed is known are much faster.
     fn is_majority_faster(&self) -> bool {
         let reports = self.peers.values().map(|it| it.report);
         let others = reports.filter(|it| it.stalled_ticks.is_some());

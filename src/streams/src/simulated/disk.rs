@@ -11,6 +11,12 @@ use super::random::Random;
 use super::tree::{Tree, split};
 use crate::interface::Disk;
 
+/// The file whose first page a server writes and syncs to test the disk.
+const EXERCISED: &str = "streams-gnatsd/reserve";
+
+/// Size of that page. The write that creates the file is longer.
+const EXERCISED_BYTES: usize = 4096;
+
 /// Fault that a test plans for a later operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -28,10 +34,12 @@ pub enum Fault {
 /// Numbers of operations since the disk was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Changes of files and names.
+    /// Changes of files and names, without those of the `exercises`.
     pub writes: u64,
-    /// Syncs of files and directories.
+    /// Syncs of files and directories, without those of the `exercises`.
     pub syncs: u64,
+    /// Pages of the reserve that were written and synced to test the disk.
+    pub exercises: u64,
     /// Bytes that were read.
     pub read_bytes: u64,
     /// Operations that failed by a planned fault or for lack of space, without those after a kill.
@@ -92,6 +100,7 @@ impl State {
 
     fn begin_sync(&mut self, path: &str) -> io::Result<()> {
         let result = self.begin(Fault::Sync, format_args!("sync {path}"));
+        self.counts.syncs -= u64::from(path == EXERCISED);
         if result.is_err() && !self.is_killed {
             self.failed_syncs.push(path.to_owned());
             if let Ok(file) = self.tree.file(path) {
@@ -385,6 +394,10 @@ impl Disk for SimulatedDisk {
         state.written.update(data);
         let was_killed = state.is_killed;
         let mut result = state.begin(Fault::Write, format_args!("write {path} {offset}+{len}"));
+        if path == EXERCISED && (offset, len) == (0, EXERCISED_BYTES) {
+            state.counts.writes -= 1;
+            state.counts.exercises += 1;
+        }
         let mut end = offset + len;
         if was_killed {
             return result;

@@ -10,7 +10,7 @@ use super::logs::LogWriter;
 use super::table::Tasks;
 use crate::api::SECOND;
 use crate::consensus::{Group, Memory, News, Order, SharedGroup, TICK};
-use crate::files::{self, Directory};
+use crate::files::Directory;
 use crate::interface::{Frame, Member, Nanos, RouteCommand, Rule};
 use crate::runtime::{Job, NEVER, Runtime, TaskId};
 use crate::services::Services;
@@ -421,15 +421,9 @@ impl Groups {
             let unsaved = self.memory.unsaved_bytes();
             self.missing_bytes = free.map_or(0, |free| (headroom + unsaved).saturating_sub(free));
         }
-        let needs_exercise = services.health().needs_exercise();
-        if self.space_job.is_none() && (needs_exercise || self.space_check_at <= runtime.now()) {
+        if self.space_job.is_none() && self.space_check_at <= runtime.now() {
             self.space_check_at = runtime.now() + SPACE_PERIOD;
-            self.space_job = Some(runtime.spawn(move |disk| {
-                if needs_exercise {
-                    files::exercise_disk(disk);
-                }
-                disk.free_bytes()
-            }));
+            self.space_job = Some(runtime.spawn(|disk| disk.free_bytes()));
         }
     }
 }

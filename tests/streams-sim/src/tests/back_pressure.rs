@@ -169,6 +169,8 @@ fn hold_lasts_while_a_leader_commits_its_last_input() {
 #[test]
 fn leader_drops_only_what_a_route_has_delayed_across_its_own_election() {
     with_trio(4, 3, |trio| {
+        // The creation has waited only for a majority, and the successor must be a voter.
+        trio.members.advance(SECOND);
         let [old, new, far] = [0, 1, 2].map(|it| (trio.leader + it) % 3);
         trio.members
             .hosts

@@ -24,6 +24,7 @@ mod format;
 mod format_of_clusters;
 mod format_of_sources;
 mod histories;
+mod idle_disks;
 mod ill_members;
 mod imported_sources;
 mod isolation;

@@ -72,21 +72,24 @@ fn lost(server: &mut Server) -> Vec<u64> {
 }
 
 fn await_scan_job(server: &mut Server) {
-    server.advance(60 * SECOND);
-    assert!(server.run_until(FIRST_PASS, |it| it.has_new_job()));
+    // The jobs before that time only exercise the disk.
+    let due = Settings::default().start + FIRST_PASS;
+    assert!(server.run_until(FIRST_PASS, |it| it.now() >= due && it.has_new_job()));
 }
 
 #[test]
-fn single_server_reports_damage_in_each_pass_and_sleeps_between_them() {
+fn single_server_reports_damage_in_each_pass_and_reads_nothing_between_them() {
     let mut server = single(json!({}));
     for number in [2, 4, 30] {
         damage(&server, number);
     }
     server.advance(FIRST_PASS + 60 * SECOND);
     assert_eq!(server.report().lost_messages, 3);
-    assert!(server.sleep_time() > Some(DAY - 60 * SECOND));
     damage(&server, 15);
-    server.advance(DAY);
+    let read_bytes = server.disk().counts().read_bytes;
+    server.advance(DAY - 60 * SECOND);
+    assert_eq!(server.disk().counts().read_bytes, read_bytes);
+    server.advance(60 * SECOND);
     server.crash();
     assert_eq!(lost(&mut server), [2, 4, 15, 30]);
     assert_eq!(server.payloads("S").len(), 26);

@@ -123,19 +123,9 @@ pub(super) fn ill_member(world: &mut World, _: usize) {
         );
     }
     let reigns = world.reigns();
-    // A member that has had nothing to write cannot know of its failing disk.
-    let is_untried = illness == Illness::Failing && world.reached_on(victim, Rule::FallIll) == 0;
     world.demand_service();
     world.publish_for(5 * SECOND);
-    assert!(
-        is_untried || world.reigns() == reigns,
-        "a leader moves again"
-    );
-    if is_untried && world.registrar() == Some(victim) {
-        // The request that finds the fault can be lost with its leader, as at a death.
-        world.ask(victim, Intent::Create("Y", "b"));
-        world.publish_for(PROMISED_TIME);
-    }
+    assert_eq!(world.reigns(), reigns, "a leader moves again");
     world.demand_within(3 * SECOND, Intent::Create("X", "a"));
     world.demand_within(ANSWER_TIME, Intent::Publish("a"));
     world.demand_service();
