@@ -34,7 +34,7 @@ use crate::files::{Commit, CommitError, JournalWrite, Outcome};
 use crate::format::{Batch, Journal, PAGE_BYTES};
 use crate::interface::{Durability, LinkCommand, Mutant, Nanos};
 use crate::runtime::{NEVER, Runtime};
-use crate::services::{Account, StreamName, Summary};
+use crate::services::{Account, LEASE_TIME, StreamName, Summary};
 
 /// Time within which deliveries and plain acknowledgements reach the journal.
 const CONSUMER_DELAY: Nanos = 100 * MILLISECOND;
@@ -89,6 +89,26 @@ pub(crate) struct Plan {
     sync_delay: Option<Nanos>,
 }
 
+/// A lease on the shared log. The stream gives it back when it no longer writes there.
+#[derive(Clone, Copy)]
+struct Lease {
+    id: u64,
+    /// Time of the next step towards its end.
+    due: Nanos,
+    /// Whether it has been unused for [`LEASE_TIME`], and only waits behind those of other streams.
+    is_queued: bool,
+}
+
+impl Lease {
+    fn used_at(id: u64, now: Nanos) -> Self {
+        Self {
+            id,
+            due: now + LEASE_TIME,
+            is_queued: false,
+        }
+    }
+}
+
 /// The end of the journal, and what must be added there.
 #[derive(Default)]
 struct JournalEnd {
@@ -100,7 +120,7 @@ struct JournalEnd {
     /// Whether a copy of a batch is damaged, or the journal has the lease of an earlier recovery.
     wants_snapshot: bool,
     /// The lease on the shared log that the journal has after the next commit.
-    lease: Option<u64>,
+    lease: Option<Lease>,
     /// Number of batches since the last sync.
     unsynced_batches: u32,
     /// Whether a failed write has dropped changes, which only a snapshot has again.
@@ -325,13 +345,30 @@ impl Committer {
 
     /// Returns the lease on the shared log that the journal has after the next commit.
     pub(crate) fn lease(&self) -> Option<u64> {
-        self.journal.lease
+        self.journal.lease.map(|it| it.id)
     }
 
     /// Lets the next commit give the journal a lease on the shared log.
     pub(crate) fn take_lease(&mut self) {
-        self.journal.lease = Some(self.runtime.random());
+        self.journal.lease = Some(Lease::used_at(self.runtime.random(), self.runtime.now()));
         self.request_snapshot();
+    }
+
+    /// Takes the next step towards the end of an unused lease. Only a snapshot can end it.
+    #[cold]
+    fn give_lease_back(&mut self, lease: Lease, now: Nanos) {
+        if !self.has_room_for_work() {
+            self.journal.lease = Some(Lease::used_at(lease.id, now));
+        } else if lease.is_queued {
+            self.journal.lease = None;
+            self.request_snapshot();
+        } else {
+            self.journal.lease = Some(Lease {
+                due: self.account.services().shared_log().queue_return(now),
+                is_queued: true,
+                ..lease
+            });
+        }
     }
 
     /// Lets the next commit sync what only the shared log has. Returns `false` without a lease.
@@ -432,6 +469,12 @@ impl Committer {
     /// Sets the time by which the journal gets these changes. Returns whether a commit is due now.
     pub(crate) fn schedule(&mut self, unwritten: &Unwritten) -> bool {
         let now = self.runtime.now();
+        if let Some(lease) = self.journal.lease
+            && lease.due <= now
+            && self.flight.is_none()
+        {
+            self.give_lease_back(lease, now);
+        }
         if let Some(delay) = self.journal_delay(unwritten) {
             self.journal.due = Some(self.journal.due.unwrap_or(NEVER).min(now + delay));
         }
@@ -448,7 +491,8 @@ impl Committer {
         }
         let sync_due = self.unsynced.as_ref().map_or(NEVER, |it| it.due);
         let space_due = if unwritten.wants_space { 0 } else { NEVER };
-        let due = self.journal.due.unwrap_or(NEVER);
+        let lease_due = self.journal.lease.map_or(NEVER, |it| it.due);
+        let due = self.journal.due.unwrap_or(NEVER).min(lease_due);
         due.min(sync_due).min(space_due).max(self.health.retry_at())
     }
 
@@ -558,7 +602,7 @@ impl Committer {
         if is_snapshot {
             journal.tail = Tail::default();
             if let Some(lease) = journal.lease {
-                batch.lease(lease);
+                batch.lease(lease.id);
             }
         } else if plan.sync_delay.is_some() {
             // A power failure may keep this batch without an earlier one. Recovery must then tell
@@ -613,6 +657,8 @@ impl Committer {
         let Err(failure) = &outcome.result else {
             if outcome.is_logged {
                 self.logged = Some(commit.writes[0].path.clone());
+                let now = self.runtime.now();
+                self.journal.lease = self.lease().map(|id| Lease::used_at(id, now));
             } else if self.logged.take().is_some() || self.journal.lease.is_some() {
                 self.account
                     .services()

@@ -28,6 +28,10 @@ const RING_BYTES_MAX: usize = 64 << 20;
 /// Time for which a lease outlasts its reason, and the writes of a deleted stream stay in the file.
 pub(crate) const LEASE_TIME: Nanos = 10 * SECOND;
 
+/// Time between the ends of two leases in journals. Each takes three syncs, and streams that have
+/// become idle together must not make publishers or a stop wait behind all of these.
+const RETURN_PERIOD: Nanos = SECOND / 50;
+
 /// Time without a write after which the ring gives its space back.
 const IDLE_TIME: Nanos = 60 * SECOND;
 
@@ -112,6 +116,8 @@ pub(crate) struct SharedLog {
     own_writes: Rc<Cell<u64>>,
     /// Time until which small commits come here.
     crowded_until: Nanos,
+    /// The last result of [`queue_return`](Self::queue_return).
+    returned_at: Nanos,
 
     replace_at: Option<Nanos>,
     retry_at: Nanos,
@@ -224,6 +230,12 @@ impl SharedLog {
         );
         leased.lease = lease;
         leased.until = now + LEASE_TIME;
+    }
+
+    /// Returns the time at which a further stream may take its unused lease out of its journal.
+    pub(crate) fn queue_return(&mut self, now: Nanos) -> Nanos {
+        self.returned_at = self.returned_at.max(now) + RETURN_PERIOD;
+        self.returned_at
     }
 
     /// Queues the write of a replica that has a lease.

@@ -67,6 +67,60 @@ fn idle_log_gives_its_space_back() {
     assert!(server.disk().length(LOG).unwrap() < 80_000);
 }
 
+/// Returns the number of streams whose journals have a lease.
+fn leases(server: &Server) -> usize {
+    let disk = server.disk().clone();
+    disk.remove(LOG).unwrap();
+    let findings = check(&disk).findings.into_iter();
+    findings.filter(|it| it.contains("missing file")).count()
+}
+
+#[test]
+fn idle_streams_give_their_leases_back_one_by_one_and_stop_without_a_sync() {
+    let mut server = busy_server(Settings::default());
+    for round in 7..37 {
+        assert_eq!(publish(&mut server, round), STREAMS);
+        server.advance(500 * MILLISECOND);
+    }
+    server.advance(9 * SECOND);
+    assert_eq!(leases(&server), STREAMS);
+    let mut left = STREAMS;
+    for _ in 0..200 {
+        server.advance(10 * MILLISECOND);
+        assert!(std::mem::replace(&mut left, leases(&server)) <= left + 1);
+    }
+    assert_eq!(left, 0);
+    let syncs = server.disk().counts().syncs;
+    server.stop();
+    assert_eq!(server.disk().counts().syncs, syncs);
+    server.crash();
+    assert_rounds(&mut server, 37);
+}
+
+#[test]
+fn fault_at_any_step_of_a_returned_and_a_new_lease_loses_nothing() {
+    for fault in [Fault::Kill, Fault::Write] {
+        for operations in 0..60 {
+            let mut server = busy_server(Settings {
+                seed: operations,
+                ..Settings::default()
+            });
+            server.advance(9 * SECOND);
+            server.disk().plan(fault, operations);
+            server.advance(4 * SECOND);
+            server.disk().revive();
+            if !server.is_alive() {
+                server.disk().lose_power();
+                server.start();
+            }
+            (7..14).for_each(|round| assert_eq!(publish(&mut server, round), STREAMS));
+            assert!(leases(&server) > 0);
+            server.crash();
+            assert_rounds(&mut server, 14);
+        }
+    }
+}
+
 #[test]
 fn stores_with_a_shared_log_open_after_a_crash_at_any_step() {
     let mut samples = recorded("shared");
