@@ -142,6 +142,9 @@ pub(crate) struct Holding {
     /// Why its files cannot be created, read or changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<String>,
+    /// Whether that failure also keeps it from answering gets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_offline: bool,
     /// For a replica in a move: the revision whose leaving members it no longer needs, or 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) moved: Option<u64>,

@@ -195,11 +195,21 @@ impl Roster {
 
     /// Returns whether a present member serves a stream, or hears an absent one that may.
     pub(crate) fn is_led(&self, entry: &Entry) -> bool {
-        self.holdings(entry).any(|(_, it)| match &it.progress {
+        self.holdings(entry).any(|(_, it)| self.shows_leader(it))
+    }
+
+    /// Returns whether a stream [is led](Self::is_led), and is not offline for a fault.
+    pub(crate) fn answers_gets(&self, entry: &Entry) -> bool {
+        self.holdings(entry)
+            .any(|(_, it)| self.shows_leader(it) && !it.is_offline)
+    }
+
+    fn shows_leader(&self, holding: &Holding) -> bool {
+        match &holding.progress {
             Progress::Serving(_) => true,
             Progress::Following(leader) => !self.is_present(leader),
             _ => false,
-        })
+        }
     }
 
     /// Works like [`is_led`](Self::is_led) for the catalogue.

@@ -17,9 +17,10 @@ use crate::services::Obstacle;
 use crate::simulated::SimulatedDisk;
 
 /// The files with the recorded texts.
-const FILES: [&str; 2] = [
+const FILES: [&str; 3] = [
     include_str!("texts/76a216fd.txt"),
     include_str!("texts/0bec63f5.txt"),
+    include_str!("texts/2.14.1.txt"),
 ];
 
 /// Asserts that each pattern matches one of the values. It compiles only if the patterns are

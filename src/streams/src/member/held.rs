@@ -176,6 +176,7 @@ impl Held {
             holding.last = summary.state.last_seq;
             holding.consumers = summary.state.consumer_count;
             holding.failure.clone_from(&summary.failure);
+            holding.is_offline = summary.is_offline;
             holding.config = (summary.revision > entry.revision).then(|| listed.config.clone());
             summary.revision
         });

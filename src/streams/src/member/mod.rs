@@ -216,9 +216,13 @@ impl Agent {
             Some(Message::Holdings(all)) => {
                 cluster
                     .roster_mut()
-                    .note_holdings(&member, all, Some(bytes))
+                    .note_holdings(&member, all, Some(bytes));
+                self.watch.note_returns(cluster, local);
             }
-            Some(Message::Changes(some)) => cluster.roster_mut().note_holdings(&member, some, None),
+            Some(Message::Changes(some)) => {
+                cluster.roster_mut().note_holdings(&member, some, None);
+                self.watch.note_returns(cluster, local);
+            }
             Some(Message::Survey(number, survey)) => {
                 // The asking member must learn first if a stream is no longer served here.
                 survey

@@ -1,6 +1,6 @@
 //! What this member concludes from the reports about all streams.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::advisories;
 use crate::api::ApiError;
@@ -27,10 +27,12 @@ pub(super) struct Watch {
     /// Ticks since the last look at the streams.
     ticks: u32,
     streams: BTreeMap<u64, Seen>,
+    /// The ids of the streams that answer no gets, each with the ticks for which that has lasted.
+    silent: BTreeMap<u64, u32>,
 }
 
 impl Watch {
-    pub(super) fn tick(&mut self, cluster: &Cluster, local: &Local) {
+    pub(super) fn tick(&mut self, cluster: &Cluster, local: &mut Local) {
         let roster = cluster.roster();
         self.catalogue_ticks = if roster.is_catalogue_led() {
             0
@@ -42,6 +44,7 @@ impl Watch {
         if self.ticks > 0 {
             return;
         }
+        self.count_silence(cluster, local);
         let catalogue = cluster.catalogue();
         // A group that sleeps has a leader, and a replica here.
         let is_watched = |id: u64| !local.groups.is_asleep(id);
@@ -82,6 +85,54 @@ impl Watch {
             account
                 .tiers()
                 .set_remote(remote.remove(account.name()).unwrap_or_default());
+        }
+    }
+
+    /// Adds the time since the last look to the streams that answer no gets.
+    fn count_silence(&mut self, cluster: &Cluster, local: &mut Local) {
+        let old = std::mem::take(&mut self.silent);
+        for entry in cluster
+            .catalogue()
+            .entries_with(|id| !local.groups.is_asleep(id))
+        {
+            if entry.stage != Stage::Deleted && !cluster.roster().answers_gets(entry) {
+                let ticks = old
+                    .get(&entry.id)
+                    .map_or(0, |it| it.saturating_add(LOOK_TICKS));
+                self.silent.insert(entry.id, ticks);
+            }
+        }
+        self.tell_mirrors(cluster, local);
+    }
+
+    /// Ends the silence of the streams that have returned. A mirror that went on answering until
+    /// the next look would hide the first writes.
+    pub(super) fn note_returns(&mut self, cluster: &Cluster, local: &mut Local) {
+        let count = self.silent.len();
+        self.silent.retain(|id, _| {
+            let entry = cluster.catalogue().get(*id);
+            entry.is_some_and(|it| !cluster.roster().answers_gets(&it))
+        });
+        if self.silent.len() < count {
+            self.tell_mirrors(cluster, local);
+        }
+    }
+
+    /// Sets the streams whose gets the mirrors answer, and gives those a turn after a change.
+    fn tell_mirrors(&self, cluster: &Cluster, local: &mut Local) {
+        let lasting = self.silent.iter().filter(|it| *it.1 >= LEADERLESS_TICKS);
+        let entries = lasting.filter_map(|it| cluster.catalogue().get(*it.0));
+        let numbers = BTreeSet::from_iter(entries.map(|it| it.number));
+        if *local.services.silent_streams() == numbers {
+            return;
+        }
+        *local.services.silent_streams() = numbers;
+        for account in local.accounts.all() {
+            for listed in account.streams().values() {
+                if listed.config.mirror_direct {
+                    local.tasks.wake(listed.task);
+                }
+            }
         }
     }
 

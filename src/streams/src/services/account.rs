@@ -304,6 +304,19 @@ impl Account {
         Ref::map(self.definitions.get(), Definitions::by_name)
     }
 
+    /// Returns whether a stream on this server is offline.
+    pub(crate) fn is_offline(&self, name: &str) -> bool {
+        (self.streams().get(name)).is_some_and(|it| it.summary.borrow().is_offline)
+    }
+
+    /// Returns whether a stream exists in this cluster, and answers gets or will after an election.
+    pub(crate) fn answers_gets(&self, name: &str) -> bool {
+        (self.definitions().get(name)).is_some_and(|it| match self.services.is_clustered() {
+            true => !self.services.silent_streams().contains(&it.number),
+            false => !self.is_offline(name),
+        })
+    }
+
     /// Returns the streams in other clusters. The borrow must end before a task waits.
     pub(crate) fn foreign(&self) -> Ref<'_, ForeignStreams> {
         Ref::map(self.definitions.get(), Definitions::foreign)

@@ -18,6 +18,7 @@ pub(crate) mod test_support;
 mod tiers;
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 pub(crate) use self::account::{Account, Accounts, Listed, Summary};
@@ -93,6 +94,7 @@ pub(crate) struct Services {
     is_disk_full: Cell<bool>,
     health: RefCell<MemberHealth>,
     shared_log: RefCell<SharedLog>,
+    silent_streams: RefCell<BTreeSet<u64>>,
     lost_messages: Cell<u64>,
     erasures: Erasures,
     connections: Cell<u64>,
@@ -121,6 +123,7 @@ impl Services {
             is_disk_full: Cell::new(false),
             health: RefCell::default(),
             shared_log: RefCell::default(),
+            silent_streams: RefCell::default(),
             lost_messages: Cell::new(0),
             erasures: Erasures::default(),
             connections: Cell::new(0),
@@ -253,6 +256,12 @@ impl Services {
     #[inline]
     pub(crate) fn shared_log(&self) -> RefMut<'_, SharedLog> {
         self.shared_log.borrow_mut()
+    }
+
+    /// Returns the numbers of the streams for which no member has answered gets for longer than an
+    /// election takes. The borrow must end before a task waits.
+    pub(crate) fn silent_streams(&self) -> RefMut<'_, BTreeSet<u64>> {
+        self.silent_streams.borrow_mut()
     }
 
     /// Returns whether the disk has no space to spare for the shared log.

@@ -7,6 +7,7 @@ use std::io::Write;
 
 use gnatsd_core::link::denials::Denials;
 
+use super::subscriptions::answers_for_origin;
 use crate::api::{self, ApiError, GetRequest, StoredMessage, StreamConfig, Time, status};
 use crate::commit::Gate;
 use crate::contents::Contents;
@@ -90,13 +91,12 @@ pub(super) async fn get(
     )))
 }
 
-/// Returns whether a mirror has got a direct get for an origin that is in the same account.
+/// Returns whether a mirror has got a direct get that its origin answers by itself.
 pub(super) fn is_for_origin(account: &Account, config: &StreamConfig, message: Message) -> bool {
     config.mirror.as_ref().is_some_and(|mirror| {
-        mirror.external.is_none()
-            && mirror.name != config.name
+        mirror.name != config.name
             && message.subject.split(|byte| *byte == b'.').nth(4) == Some(mirror.name.as_bytes())
-            && account.definitions().contains_key(&mirror.name)
+            && !answers_for_origin(config, account)
     })
 }
 

@@ -310,7 +310,10 @@ impl Stream {
             self.handle_fault(fault).await;
         }
         if !self.has_ended() {
-            self.intake.run_timers(self.committer.gate());
+            let gate = self.committer.gate();
+            self.subscriptions
+                .follow_origin(self.contents.config(), &self.account, gate);
+            self.intake.run_timers(gate);
             self.serve().await;
             self.rest();
             if let Err(fault) = self.settle().await {
@@ -415,13 +418,7 @@ impl Stream {
                     .copy(id, message, &self.intake, contents, committer, buffers)
                     .await;
             }
-            Purpose::SourceAnswer => {
-                self.sources.handle_answer(id, message, contents, committer);
-                // The origin may have come or gone, and with it its direct gets.
-                if contents.config().mirror_direct && contents.config().mirror.is_some() {
-                    self.update_subscriptions();
-                }
-            }
+            Purpose::SourceAnswer => self.sources.handle_answer(id, message, contents, committer),
             Purpose::Backup => self
                 .backups
                 .confirm_chunk(id, message, contents, committer.gate()),
@@ -439,7 +436,7 @@ impl Stream {
     async fn direct_get(&mut self, message: Message<'_>) -> Result<(), Fault> {
         let config = self.contents.config();
         if config.mirror_direct && get::is_for_origin(&self.account, config, message) {
-            // The origin has appeared since the last update, and answers by itself from now on.
+            // The origin has returned since the last update, and answers by itself from now on.
             self.update_subscriptions();
             message.publish(self.committer.gate().events());
             return Ok(());
@@ -975,6 +972,8 @@ impl Stream {
     /// Refuses everything but the deletion, and ends an [`Outage`]. The files stay as they are.
     pub(crate) fn go_offline(&mut self, reason: String) {
         self.committer.go_offline(reason);
+        self.subscriptions
+            .refresh(self.contents.config(), &self.account, self.committer.gate());
         self.close_clients();
         self.contents.forget_messages();
     }

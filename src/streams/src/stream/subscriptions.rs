@@ -16,7 +16,21 @@ type Key = (LinkId, String, &'static str);
 
 /// The subscriptions of one stream, without those of its consumers and sources.
 #[derive(Default)]
-pub(super) struct Subscriptions(BTreeMap<Key, Address>);
+pub(super) struct Subscriptions {
+    all: BTreeMap<Key, Address>,
+    /// Whether the last update had a configuration.
+    is_open: bool,
+    /// The result of [`answers_for_origin`] at the last update.
+    has_origin: bool,
+}
+
+/// Returns whether a stream is a mirror that must now answer the direct gets of its origin. It
+/// leaves them to one that answers in the same account and cluster, because that is never behind.
+pub(super) fn answers_for_origin(config: &StreamConfig, account: &Account) -> bool {
+    config.mirror_direct
+        && (config.mirror.as_ref())
+            .is_some_and(|it| it.external.is_some() || !account.answers_gets(&it.name))
+}
 
 /// Returns the subscriptions that a configuration needs.
 fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSet<Key> {
@@ -28,11 +42,11 @@ fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSe
         _ => links.files,
     };
     let mut wanted = BTreeSet::from_iter(config.subjects.iter().map(|it| (link, it.clone(), "")));
-    // An origin in the same account answers by itself, and is never behind.
-    let mirrored = config.mirror.iter().filter(|mirror| {
-        config.mirror_direct
-            && (mirror.external.is_some() || !account.definitions().contains_key(&mirror.name))
-    });
+    if account.is_offline(&config.name) {
+        // It would take gets from the other members of the queue group.
+        return wanted;
+    }
+    let mirrored = (config.mirror.iter()).filter(|_| answers_for_origin(config, account));
     let own = config.allow_direct.then_some(&config.name);
     for name in mirrored.map(|mirror| &mirror.name).chain(own) {
         wanted.extend(subjects::direct_gets(name).map(|it| (links.control, it, DIRECT_GROUP)));
@@ -41,6 +55,26 @@ fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSe
 }
 
 impl Subscriptions {
+    /// Updates the subscriptions of a mirror whose origin has come or gone.
+    #[inline]
+    pub(super) fn follow_origin(
+        &mut self,
+        config: &StreamConfig,
+        account: &Account,
+        gate: &mut Gate,
+    ) {
+        if self.has_origin != answers_for_origin(config, account) {
+            self.refresh(config, account, gate);
+        }
+    }
+
+    /// Works like [`update`](Self::update), unless the stream has not subscribed to anything.
+    pub(super) fn refresh(&mut self, config: &StreamConfig, account: &Account, gate: &mut Gate) {
+        if self.is_open {
+            self.update(Some(config), account, gate);
+        }
+    }
+
     /// Subscribes to what a configuration needs, and ends all other subscriptions.
     pub(super) fn update(
         &mut self,
@@ -48,12 +82,14 @@ impl Subscriptions {
         account: &Account,
         gate: &mut Gate,
     ) {
+        self.is_open = config.is_some();
+        self.has_origin = config.is_some_and(|it| answers_for_origin(it, account));
         let links = account.services().links();
         let mut wanted = config
             .map(|it| wanted(it, account, gate.has_rounds()))
             .unwrap_or_default();
         let mut changed = BTreeSet::new();
-        for ((link, ..), address) in self.0.extract_if(.., |key, _| !wanted.remove(key)) {
+        for ((link, ..), address) in self.all.extract_if(.., |key, _| !wanted.remove(key)) {
             links.unsubscribe(link, address);
             links.name_stream(address, None);
             links.set_inlet(address, None);
@@ -84,7 +120,7 @@ impl Subscriptions {
                 };
                 links.set_inlet(address, Some(inlet));
             }
-            self.0.insert((link, subject, queue), address);
+            self.all.insert((link, subject, queue), address);
             changed.insert(link);
         }
         for link in changed {

@@ -33,6 +33,7 @@ mod limits;
 mod losses;
 mod malformed_links;
 mod memory_in_clusters;
+mod mirror_gets;
 mod mutants;
 mod named_consumers;
 mod older_volumes;

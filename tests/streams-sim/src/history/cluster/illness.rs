@@ -87,6 +87,7 @@ impl World<'_> {
             record.verdict == Verdict::Done && record.answers.len() == 1,
             "an ill member holds up a request: {record}"
         );
+        assert!(!record.is_from_mirror(), "the mirror answers: {record}");
     }
 
     fn demand_service(&mut self) {

@@ -7,6 +7,10 @@ use super::record::{Intent, KEPT, NOT_FOUND, PURGED, Record, Verdict, creation_o
 pub(super) fn check(all: &[Record]) {
     for later in all {
         check_answer_count(all, later);
+        assert!(
+            later.may_reach_mirror || !later.is_from_mirror(),
+            "a mirror answers beside its origin: {later}"
+        );
         for origin in later.creation().into_iter().chain(later.version) {
             let origin = &all[origin];
             assert!(
@@ -127,6 +131,7 @@ fn check_order(all: &[Record], earlier: &Record, later: &Record) {
             !matches!(earlier.intent, Intent::Get { .. } | Intent::Publish(KEPT))
                 || !matches!(later.verdict, Verdict::Done | Verdict::Refused(404 | 10037))
                 || later.sequence >= earlier.sequence
+                || later.may_lag()
         }
         _ if earlier.creation() != later.creation() => true,
         Intent::Publish(_) => later.sequence > earlier.sequence,

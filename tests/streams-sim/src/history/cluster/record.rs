@@ -138,6 +138,8 @@ pub(super) struct Record<'a> {
     pub(super) number: usize,
     pub(super) intent: &'a Intent,
     pub(super) is_calm: bool,
+    /// Whether `S` has a mirror, and may have been away for so long that this answers for it.
+    pub(super) may_reach_mirror: bool,
     pub(super) answers: &'a [Message],
     /// Number of answers other than 10008.
     pub(super) answer_count: usize,
@@ -178,6 +180,7 @@ impl<'a> Record<'a> {
             number,
             intent,
             is_calm: *is_calm,
+            may_reach_mirror: false,
             answers: &call.answers,
             answer_count: usize::from(verdict != Verdict::Open) + firm.count(),
             start: call.sent_at,
@@ -195,6 +198,17 @@ impl<'a> Record<'a> {
     pub(super) fn deletes(&self, name: &str) -> bool {
         *self.intent == Intent::PurgeAccount
             || matches!(self.intent, Intent::Delete(other) if *other == name)
+    }
+
+    /// Returns whether the mirror has answered a get for `S` with a message.
+    pub(super) fn is_from_mirror(&self) -> bool {
+        let is_of_mirror = |it: &Message| it.header("Nats-Stream") == Some("M");
+        self.stream() == Some("S") && self.answers.iter().any(is_of_mirror)
+    }
+
+    /// Returns whether the answer may have the older state of the mirror. A status names no stream.
+    pub(super) fn may_lag(&self) -> bool {
+        self.may_reach_mirror && (self.is_from_mirror() || self.verdict == Verdict::Refused(404))
     }
 
     pub(super) fn may_act(&self) -> bool {

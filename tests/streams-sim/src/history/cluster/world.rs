@@ -9,6 +9,9 @@ use crate::members::{Loss, Members};
 use crate::message::Message;
 use crate::server::{MILLISECOND, SECOND};
 
+/// Time for which `S` must be away before its mirror answers its gets.
+const MIRROR_WAIT: Nanos = 5 * SECOND;
+
 /// What the clients of a history do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Theme {
@@ -44,6 +47,8 @@ pub(super) struct World<'a> {
     /// The publishes whose deliveries a rescue may have undone.
     pub(super) consumed: Vec<usize>,
     pub(super) has_mirror: bool,
+    /// The times at which all members were found healthy.
+    healthy_at: Vec<Nanos>,
     /// Whether a rescue may have lost acknowledged messages.
     pub(super) has_lost_messages: bool,
     /// The pulls that may get further messages, each with the number of its handled answers.
@@ -71,6 +76,7 @@ impl<'a> World<'a> {
         ));
         Self {
             has_mirror: theme == Theme::Log && random.chance(25),
+            healthy_at: Vec::new(),
             has_lost_messages: false,
             members,
             theme,
@@ -208,7 +214,11 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn record(&self, number: usize) -> Record<'_> {
-        Record::new(number, &self.intents[number], &self.members.calls[number])
+        let mut record = Record::new(number, &self.intents[number], &self.members.calls[number]);
+        let is_recent = |it: &Nanos| *it <= record.start && record.end - it < MIRROR_WAIT;
+        record.may_reach_mirror =
+            self.has_mirror && !record.is_calm && !self.healthy_at.iter().any(is_recent);
+        record
     }
 
     /// Waits for the first answer to a request. Returns whether that is a success.
@@ -290,6 +300,7 @@ impl<'a> World<'a> {
                 && self.members.all().all(|it| self.is_healthy(it))
                 && (self.members.is_single() || self.registrar().is_some());
             if std::mem::replace(&mut was_well, is_well) && is_well {
+                self.healthy_at.push(self.members.now());
                 return self.members.note(format_args!("all are healthy"));
             }
         }
