@@ -50,7 +50,7 @@ pub use removal::remove_imported;
 pub use store::{Store, rename_account, request_rescue};
 
 /// Longest wait of a stopping member for others to lead its groups.
-const HANDOVER_TIMEOUT: Duration = Duration::from_millis(2500);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(8);
 /// Most keys of accounts that wait for the main thread. The streams repeat those that are dropped.
 const WANTED_ACCOUNTS_MAX: usize = 1024;
 /// Longest wait of a stopping server for the last answers of the streams.

@@ -11,12 +11,27 @@ use crate::interface::{Mutant, Nanos, Rule, Seat};
 use crate::runtime::Runtime;
 use crate::services::Ailment;
 
-/// Longest time for each of the two steps of a stepdown.
-const STEP_TIME: Nanos = SECOND;
+/// Longest times for the two steps of a stepdown: the last rounds, and the election.
+#[derive(Clone, Copy)]
+struct StepTimes {
+    leaving: Nanos,
+    transfer: Nanos,
+}
 
-/// Replaces [`STEP_TIME`] for the last rounds of a leader whose disk is slow, but works. Their
-/// publishers would otherwise get no answers.
-const SLOW_STEP_TIME: Nanos = 3 * SECOND;
+impl StepTimes {
+    /// The input that waits for a step is lost at its end, so only an ill leader hurries.
+    fn of(facts: &Facts) -> Self {
+        let seconds = match facts.health.own().ailment() {
+            None | Some(Ailment::Full | Ailment::Clock) => [5, 2],
+            Some(Ailment::Slow) => [3, 1],
+            Some(_) => [1, 1],
+        };
+        Self {
+            leaving: seconds[0] * SECOND,
+            transfer: seconds[1] * SECOND,
+        }
+    }
+}
 
 /// Time after a failed stepdown in which an unfit leader serves before it tries again.
 const STEPDOWN_PAUSE: Nanos = 5 * SECOND;
@@ -51,10 +66,10 @@ enum Phase {
     /// The leader waits for its first commit, and at most until this time for a fitter voter.
     New(Nanos),
     Serving,
-    /// The stream commits its remaining input.
+    /// The stream commits its remaining changes.
     Leaving {
         successor: u64,
-        until: Nanos,
+        since: Nanos,
     },
     /// The successor should campaign before this time.
     Transferring(Nanos),
@@ -215,13 +230,9 @@ impl Leader {
         else {
             return false;
         };
-        let time = match health.own().ailment() {
-            Some(Ailment::Slow) => SLOW_STEP_TIME,
-            _ => STEP_TIME,
-        };
         self.phase = Phase::Leaving {
             successor: best.replica,
-            until: facts.runtime.now() + time,
+            since: facts.runtime.now(),
         };
         true
     }
@@ -308,11 +319,13 @@ impl Leader {
                     self.phase = Phase::Serving;
                 }
             }
-            Phase::Leaving { successor, until } if self.reign == 0 || until <= now => {
+            Phase::Leaving { successor, since }
+                if self.reign == 0 || since + StepTimes::of(facts).leaving <= now =>
+            {
                 runtime.reach(Rule::HandOver);
                 self.set_reign(0);
                 node.transfer_leadership(successor);
-                self.phase = Phase::Transferring(now + STEP_TIME);
+                self.phase = Phase::Transferring(now + StepTimes::of(facts).transfer);
             }
             Phase::Transferring(until) if until <= now => {
                 runtime.reach(Rule::FailedHandOver);

@@ -313,6 +313,11 @@ impl Group {
             .filter(|_| self.leader.is_none())
     }
 
+    /// Returns whether a frame of a member has arrived recently.
+    pub(crate) fn hears(&self, member: &str) -> bool {
+        self.peers.of_member(member).is_some()
+    }
+
     /// Returns the other members that have a replica or should have one, in a fixed order.
     pub(crate) fn other_members(&self) -> Vec<Member> {
         let seated = self

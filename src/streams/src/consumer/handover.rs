@@ -18,7 +18,9 @@ impl Consumer {
         let due = context.now() + LOST_WAIT;
         // A server that drops each delivery must not use up `max_deliver` at this pace.
         let open = self.acks.get(lost.stream_seq);
-        if open.is_some_and(|it| it.deliveries == 1 && due < it.due) {
+        if open.is_some_and(|it| it.deliveries == 1 && due < it.due)
+            && self.config().max_deliver != 1
+        {
             self.acks.postpone(lost.stream_seq, due);
         }
         if let Mode::Pull(pulls) = &mut self.mode {
@@ -67,7 +69,9 @@ impl Consumer {
 
     /// Goes on with the pulls that the previous leader has [encoded](Self::encode_pulls).
     pub(crate) fn take_over_pulls(&mut self, bytes: &[u8], context: &Context) -> Option<()> {
-        if let Mode::Pull(pulls) = &mut self.mode {
+        if let Mode::Pull(pulls) = &mut self.mode
+            && !bytes.is_empty()
+        {
             self.pull_bytes_max = pulls.take_over(&mut Reader(bytes), context)?;
         }
         Some(())

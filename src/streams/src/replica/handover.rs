@@ -19,7 +19,7 @@ use crate::stream::{Relay, Stream};
 
 /// Longest time from the end of a reign until its relay is given up. It covers the election, and
 /// the waits of both leaders for the routes.
-const TIME_MAX: Nanos = 5 * SECOND;
+const TIME_MAX: Nanos = 10 * SECOND;
 
 /// Time between two looks at the log and the mail.
 pub(super) const POLL_PERIOD: Nanos = 2 * MILLISECOND;
@@ -117,8 +117,14 @@ impl Handover {
 
     /// Drops the relay, whether or not a successor has it.
     pub(super) fn end(self, stream: &mut Stream, home: &Home) {
-        self.relay
-            .end(matches!(self.phase, Phase::TakenOver), stream.relay_parts());
+        let has_taken_over = matches!(self.phase, Phase::TakenOver);
+        if !has_taken_over && self.relay.input_bytes() > 0 {
+            log::warn!(
+                "{} drops the input of its handover, because no successor has taken it",
+                stream.contents().name()
+            );
+        }
+        self.relay.end(has_taken_over, stream.relay_parts());
         if !home.view().may_serve {
             stream.gate().send_farewells();
         }

@@ -199,6 +199,7 @@ impl Replica {
     /// Drops the input of a follower, or keeps it for a successor. Returns `false` if the server
     /// stops.
     fn drop_input(&mut self, stream: &mut Stream) -> bool {
+        let now = self.home.now();
         let mut items = stream.mailbox().take();
         for item in items.drain() {
             match (item, &mut self.handover) {
@@ -206,12 +207,10 @@ impl Replica {
                 (Item::Command(it), None) if matches!(*it, Command::Drain) => {
                     stream.gate().send_farewells()
                 }
-                (Item::Command(it), Some(handover)) => {
-                    if let Command::Api(caller, _) = &*it {
-                        handover.relay().hold_request(caller);
-                    }
+                (Item::Command(it), Some(handover)) => handover.relay().hold_command(&it, now),
+                (Item::Message(to, message), Some(handover)) => {
+                    handover.relay().hold(to, message, now)
                 }
-                (Item::Message(to, message), Some(handover)) => handover.relay().hold(to, message),
                 (Item::Message(to, pull), None) if to.purpose == links::Purpose::Pull => {
                     let credit = Credit::of(pull.payload).fields();
                     let out = stream.gate().events();
@@ -302,7 +301,12 @@ impl Replica {
         if self.succession.is_some() && !self.succeed(stream).await? {
             return Ok(());
         }
-        if self.delayed_until <= self.home.now() || !may_serve {
+        // A leader that steps down leaves its input to the relay, which keeps its last round short.
+        let is_due = match may_serve {
+            true => self.delayed_until <= self.home.now(),
+            false => !self.has_relay(),
+        };
+        if is_due {
             self.delayed_until = 0;
             stream.turn().await;
         }
@@ -345,7 +349,7 @@ impl Replica {
                 Some(true) => self.open_pulls.forget(&[succession.reign()]),
                 Some(false) => {}
                 None => {
-                    self.timer = succession.deadline();
+                    self.timer = succession.deadline(self.home.now());
                     return Ok(false);
                 }
             }
@@ -354,17 +358,23 @@ impl Replica {
         Ok(true)
     }
 
+    /// Returns whether a stepdown passes the input on.
+    fn has_relay(&self) -> bool {
+        self.threshold.has_routes() && !self.home.directory.is_catalogue()
+    }
+
     /// Commits all changes, and ends the reign. Returns whether a handover follows.
     async fn step_down(&mut self, stream: &mut Stream) -> bool {
         stream.contents().store_watchers();
         stream.commit_everything().await;
         // Otherwise the contents may have uncommitted changes, and must be dropped at once.
         let is_in_order = stream.replicator().leads() && self.home.view().reign != 0;
-        if is_in_order && self.threshold.has_routes() && !self.home.directory.is_catalogue() {
+        if is_in_order && self.has_relay() {
             self.handover = Some(Handover::start(stream, &self.home));
         } else {
             stream.resign(None);
         }
+        self.delayed_until = 0;
         self.handover.is_some()
     }
 
@@ -431,8 +441,9 @@ impl Replica {
                 .mailbox()
                 .set_late_fence(self.threshold.late_fence(&self.home));
             stream.lead();
-            self.succession =
-                (self.offer.take()).and_then(|it| Succession::start(it, stream, &self.home));
+            let fenced_at = self.threshold.entry_at();
+            self.succession = (self.offer.take())
+                .and_then(|it| Succession::start(it, fenced_at, stream, &self.home));
             self.timer = 0;
         }
         Ok(())

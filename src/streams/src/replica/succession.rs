@@ -10,8 +10,11 @@ use crate::links::{Barrier, Flush};
 use crate::runtime::NEVER;
 use crate::stream::Stream;
 
-/// Longest wait for the relay. Its sender may wait for a late route for half of it.
-const WAIT_MAX: Nanos = 2 * SECOND;
+/// Longest wait for the relay of a member that is still heard. It can have 128 MiB.
+const WAIT_MAX: Nanos = 5 * SECOND;
+
+/// Time between two checks whether that member is heard.
+const CHECK_PERIOD: Nanos = SECOND / 10;
 
 /// The word of a leader that it keeps the input after its reign.
 pub(super) struct Offer {
@@ -19,30 +22,41 @@ pub(super) struct Offer {
     pub(super) reign: u64,
 }
 
+/// An encoded relay, and the time from the fence of this reign until its arrival.
+type Relayed = (Bytes, Nanos);
+
 enum Phase {
     /// After this flush, all servers know the subscriptions of the new reign.
     Subscribing(Flush),
     /// The relay should arrive before this time.
     Claimed(Nanos),
     /// The own copies of the relayed input may still be on other shards,
-    Flushing(Bytes, Flush),
+    Flushing(Relayed, Flush),
     /// or on routes.
-    Fencing(Bytes, Barrier),
+    Fencing(Relayed, Barrier),
 }
 
 /// The start of a reign that follows an offer.
 pub(super) struct Succession {
     offer: Offer,
+    /// No message from before this time reaches the new reign.
+    fenced_at: Nanos,
     phase: Phase,
 }
 
 impl Succession {
     /// Starts the wait of a stream that has just subscribed. Returns `None` if another reign has
     /// followed that of the offer, because that may have handled copies of the relayed input.
-    pub(super) fn start(offer: Offer, stream: &Stream, home: &Home) -> Option<Self> {
+    pub(super) fn start(
+        offer: Offer,
+        fenced_at: Nanos,
+        stream: &Stream,
+        home: &Home,
+    ) -> Option<Self> {
         let previous = stream.replicator().ledger().lineage().revision().reign;
         (previous == offer.reign).then(|| Self {
             offer,
+            fenced_at,
             phase: Phase::Subscribing(home.account.flush()),
         })
     }
@@ -56,15 +70,18 @@ impl Succession {
     pub(super) fn receive(&mut self, relayed: Bytes, home: &Home) {
         self.phase = match self.phase {
             Phase::Claimed(_) if relayed.is_empty() => Phase::Claimed(0),
-            Phase::Claimed(_) => Phase::Flushing(relayed, home.account.flush()),
+            Phase::Claimed(_) => {
+                let overlap = home.now() - self.fenced_at;
+                Phase::Flushing((relayed, overlap), home.account.flush())
+            }
             _ => return,
         }
     }
 
     /// Returns when [`advance`](Self::advance) must be called at the latest.
-    pub(super) fn deadline(&self) -> Nanos {
+    pub(super) fn deadline(&self, now: Nanos) -> Nanos {
         match self.phase {
-            Phase::Claimed(deadline) => deadline,
+            Phase::Claimed(deadline) => deadline.min(now + CHECK_PERIOD),
             _ => NEVER,
         }
     }
@@ -82,7 +99,10 @@ impl Succession {
                     self.phase = Phase::Claimed(home.now() + WAIT_MAX);
                 }
             }
-            Phase::Claimed(deadline) => return (*deadline <= home.now()).then_some(false),
+            Phase::Claimed(deadline) => {
+                let is_heard = home.group.borrow().hears(&self.offer.member);
+                return (*deadline <= home.now() || !is_heard).then_some(false);
+            }
             Phase::Flushing(relayed, flush) => {
                 if flush.has_ended(links) {
                     self.phase = Phase::Fencing(relayed.clone(), Barrier::entry(links)?);
@@ -95,7 +115,7 @@ impl Succession {
                     if let Some(fence) = barrier.late_fence(links) {
                         stream.mailbox().set_late_fence(Some(fence));
                     }
-                    stream.relay_parts().take_over(relayed);
+                    stream.relay_parts().take_over(&relayed.0, relayed.1);
                     home.send_to_all(&mail::about(PULLS_ENDED, &[self.offer.reign]));
                     return Some(true);
                 }

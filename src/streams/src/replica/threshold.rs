@@ -17,6 +17,7 @@ pub(super) struct Threshold {
     term: u64,
     /// `None` on a server without routes.
     entry: Option<Barrier>,
+    entry_at: Nanos,
     /// The last reign that this replica knew when its own ended, and the latest time for its
     /// farewells.
     farewell: Option<(u64, Nanos)>,
@@ -32,6 +33,7 @@ impl Threshold {
             *self = Self {
                 term,
                 entry: Barrier::entry(links),
+                entry_at: home.now(),
                 ..Self::default()
             };
         }
@@ -43,6 +45,11 @@ impl Threshold {
             links.wake_on_room();
         }
         has_passed || home.runtime().has_mutant(Mutant::LateRequestRepeated)
+    }
+
+    /// Returns when the wait of [`may_enter`](Self::may_enter) has begun.
+    pub(super) fn entry_at(&self) -> Nanos {
+        self.entry_at
     }
 
     /// Returns whether clients of other members can reach a leader.

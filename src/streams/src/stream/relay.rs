@@ -40,23 +40,34 @@ pub(crate) struct Relay {
     batches: Vec<u8>,
     input: Vec<u8>,
     is_subscribed: bool,
+    /// Whether the pulls must end, because a user has lost a right.
+    ends_pulls: bool,
 }
 
-/// A message in the input of a relay, with the consumer that its sender knew.
-type Input<'a> = (Purpose, ConsumerId, Message<'a>);
+/// A message in the input of a relay.
+struct Input<'a> {
+    purpose: Purpose,
+    /// The id that its consumer has in the relay.
+    id: ConsumerId,
+    /// The time of the relay's member by which it had arrived.
+    arrived_at: Nanos,
+    message: Message<'a>,
+}
 
 fn read_input(bytes: &[u8]) -> impl Iterator<Item = Input<'_>> {
     let mut reader = Reader(bytes);
     std::iter::from_fn(move || {
-        let purpose = *Purpose::ALL.get(reader.small()? as usize)?;
-        let id = reader.number()?;
-        let message = Message {
-            subject: reader.bytes()?,
-            reply: reader.bytes()?,
-            headers: reader.bytes()?,
-            payload: reader.bytes()?,
-        };
-        Some((purpose, id, message))
+        Some(Input {
+            purpose: *Purpose::ALL.get(reader.small()? as usize)?,
+            id: reader.number()?,
+            arrived_at: reader.number()?.cast_signed(),
+            message: Message {
+                subject: reader.bytes()?,
+                reply: reader.bytes()?,
+                headers: reader.bytes()?,
+                payload: reader.bytes()?,
+            },
+        })
     })
 }
 
@@ -85,16 +96,20 @@ impl Relay {
             batches,
             input: Vec::new(),
             is_subscribed: true,
+            ends_pulls: false,
         }
     }
 
     /// Keeps a message for the successor.
-    pub(crate) fn hold(&mut self, address: Address, message: Message) {
+    pub(crate) fn hold(&mut self, address: Address, message: Message, now: Nanos) {
         use Purpose::*;
         // Backups and the consumers of sources start anew.
         if !matches!(address.purpose, Source | SourceAnswer | Backup | Restore) {
             let out = &mut self.input;
-            put_all(out, &[address.purpose as u64, address.id]);
+            put_all(
+                out,
+                &[address.purpose as u64, address.id, now.cast_unsigned()],
+            );
             for part in [
                 message.subject,
                 message.reply,
@@ -107,9 +122,13 @@ impl Relay {
     }
 
     /// Keeps a request, unless the successor surely has its own copy.
-    pub(crate) fn hold_request(&mut self, caller: &Caller) {
-        if self.is_subscribed {
-            self.hold(Address::API, caller.message("", &mut Vec::new()));
+    pub(crate) fn hold_command(&mut self, command: &Command, now: Nanos) {
+        match command {
+            Command::Api(caller, _) if self.is_subscribed => {
+                self.hold(Address::API, caller.message("", &mut Vec::new()), now);
+            }
+            Command::EndPulls(_) => self.ends_pulls = true,
+            _ => {}
         }
     }
 
@@ -131,6 +150,7 @@ impl Relay {
 
     /// Appends all that [`RelayParts::take_over`] needs.
     pub(crate) fn encode(&self, now: Nanos, out: &mut Vec<u8>) {
+        put_all(out, &[now.cast_unsigned()]);
         out.extend_from_slice(&self.batches);
         let ids = self.consumers.ids();
         put_all(out, &[ids.len() as u64]);
@@ -138,7 +158,8 @@ impl Relay {
             let consumer = self.consumers.get(id);
             put_all(out, &[id]);
             put_bytes(out, consumer.config().name.as_bytes());
-            put_bytes(out, &consumer.encode_pulls(now));
+            let pulls = (!self.ends_pulls).then(|| consumer.encode_pulls(now));
+            put_bytes(out, &pulls.unwrap_or_default());
         }
         out.extend_from_slice(&self.input);
     }
@@ -151,10 +172,11 @@ impl Relay {
             .contents
             .with_consumers(stream.account, stream.gate)
             .2;
-        if has_taken_over {
+        if has_taken_over && !self.ends_pulls {
             self.consumers.forget_pulls();
-        } else {
-            for (.., pull) in read_input(&self.input).filter(|it| it.0 == Purpose::Pull) {
+        } else if !has_taken_over {
+            let pulls = read_input(&self.input).filter(|it| it.purpose == Purpose::Pull);
+            for pull in pulls.map(|it| it.message) {
                 let credit = Credit::of(pull.payload).fields();
                 let out = context.gate().events();
                 protocol::status(out, pull.reply, status::REQUEST_TIMEOUT, &credit);
@@ -168,9 +190,11 @@ impl Relay {
 
 impl RelayParts<'_> {
     /// Goes on with what the [`Relay`] of the previous reign has encoded. This reign must not have
-    /// handled any input, and must have its own copies of all that the relay has.
-    pub(crate) fn take_over(self, bytes: &[u8]) -> Option<()> {
+    /// handled any input, and must have its own copies of all that the relay has. Its fence had
+    /// begun the time `overlap` before the relay arrived.
+    pub(crate) fn take_over(self, bytes: &[u8], overlap: Nanos) -> Option<()> {
         let reader = &mut Reader(bytes);
+        let overlap_start = reader.number()?.cast_signed().saturating_sub(overlap);
         self.intake.take_over_batches(reader)?;
         let mut ids = BTreeMap::new();
         for _ in 0..reader.number()? {
@@ -186,11 +210,17 @@ impl RelayParts<'_> {
         let mut own = self.mailbox.take();
         self.mailbox.set_taken(0);
         let mut copies = BTreeMap::<u64, usize>::new();
-        for (purpose, old, message) in read_input(reader.0) {
-            if !own.is_empty() {
-                *copies.entry(digest(purpose, message)).or_default() += 1;
+        for mut input in read_input(reader.0) {
+            // Earlier input has no copy, and must not pass for a later message with equal bytes.
+            // Only a request can have waited here since then.
+            let may_have_copy = overlap_start <= input.arrived_at || input.purpose == Purpose::Api;
+            if may_have_copy && !own.is_empty() {
+                *copies
+                    .entry(digest(input.purpose, input.message))
+                    .or_default() += 1;
             }
-            self.add_relayed((purpose, ids.get(&old).map_or(0, |it| *it), message));
+            input.id = ids.get(&input.id).map_or(0, |it| *it);
+            self.add_relayed(input);
         }
         let mut is_copy = |purpose, message: Message| {
             let count = copies.get_mut(&digest(purpose, message));
@@ -211,7 +241,13 @@ impl RelayParts<'_> {
         Some(())
     }
 
-    fn add_relayed(&self, (purpose, id, message): Input) {
+    fn add_relayed(&self, input: Input) {
+        let Input {
+            purpose,
+            id,
+            message,
+            ..
+        } = input;
         let task = self.mailbox.task();
         if purpose != Purpose::Api {
             return (self.mailbox).push_message(Address { purpose, task, id }, message);

@@ -12,7 +12,7 @@ use gnatsd_streams::simulated::{Random, SimulatedDisk};
 use crate::server::{MILLISECOND, Process, Settings};
 
 /// Longest waits of a stopping server for its successors, and then for its last answers.
-pub(super) const HANDOVER_TIME: Nanos = 2500 * MILLISECOND;
+pub(super) const HANDOVER_TIME: Nanos = 8000 * MILLISECOND;
 const DRAIN_TIME: Nanos = 500 * MILLISECOND;
 
 /// The frames that a member loses, as if its queue were full.

@@ -1,7 +1,6 @@
 //! Delivers a message directly if nothing must be chosen, counted down or settled. Most messages
 //! have one receiver, or only receivers on other shards.
 
-use super::lost::report_lost;
 use super::{Feed, Reach};
 use crate::engine::Edge;
 use crate::engine::connections::{Connection, Output, Side, Wires};
@@ -302,7 +301,8 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         Receivers::Shards(_) | Receivers::Pattern(..) => true,
     };
     let is_simple = F::REACH != Reach::ThisShard && is_elsewhere && is_only_sent(message, shards);
-    if !is_simple {
+    // The pipeline reports a job that reaches nobody.
+    if !is_simple || message.is_from_stream && shards.is_empty() {
         return false;
     }
     if let Receivers::Pattern(shard, label) = receivers {
@@ -318,9 +318,6 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         parts.cx.stats.crossed_out += 1;
     }
     parts.cx.stats.msgs_without_subscribers += u64::from(is_published && shards.is_empty());
-    if message.is_from_stream && shards.is_empty() {
-        report_lost(parts, &{ *message });
-    }
     feed.consume(message);
     if parts.peers.has_full_batch() {
         send_batches(parts, edge);

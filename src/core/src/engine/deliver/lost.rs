@@ -3,27 +3,21 @@
 //! The job would otherwise wait for `ack_wait`, and its client for the end of a pull that the
 //! consumer counts as filled. The notice is an acknowledgement, which other servers ignore.
 
-use super::Reach;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{Detour, Envelope};
 use crate::engine::refs::Origin;
-use crate::interest::MatchRef;
 use crate::link::LOST;
 use crate::proto::route::split_stream_reply;
 
-/// Returns whether a message with these receivers goes nowhere.
-#[inline]
-pub(super) fn reaches_nobody(parts: &mut Parts, found: MatchRef, reach: Reach) -> bool {
-    // The message of a route goes to no further route, also if its client is there by now.
-    let has_only_routes = reach == Reach::Relayed && !parts.connections.wires().has_remotes();
-    let (set, _) = parts.interest.matched(found);
-    set.is_empty() || set.shards().is_empty() && set.groups.is_empty() && has_only_routes
-}
+/// Starts of the subjects that belong to no client. Mirrors, sources and devices ask again by
+/// themselves, and the answer for an import or a gateway goes on without a subscriber.
+const OF_SERVERS: [&[u8]; 3] = [b"$", b"_R_.", b"_GR_."];
 
+/// Reports a delivery whose inbox has no subscriber in the whole cluster. With one, another copy
+/// may have reached the worker, and the job would run twice.
 #[cold]
 pub(super) fn report_lost(parts: &mut Parts, delivery: &Envelope<'_>) {
-    // Mirrors, sources and the sessions of devices ask again by themselves.
-    let is_for_client = !delivery.subject.starts_with(b"$");
+    let is_for_client = !OF_SERVERS.iter().any(|it| delivery.subject.starts_with(it));
     let reply = delivery.line().reply.and_then(split_stream_reply);
     let Some((subject, _)) = reply.filter(|_| is_for_client) else {
         return;

@@ -295,3 +295,49 @@ fn slow_workers_that_number_their_pulls_go_on_after_a_kill() {
         assert_eq!(workers, [""; 0]);
     });
 }
+
+#[test]
+fn slow_disks_cost_a_stepdown_no_message() {
+    with_members(|members, _, follower| {
+        let first = members.calls.len();
+        for member in members.all() {
+            members.machines[member].disk_busy_until = members.now() + 1500 * MILLISECOND;
+        }
+        for number in 0..20 {
+            members.ask(follower, Message::new("s.a", "value"));
+            members.advance(100 * MILLISECOND);
+            if number == 0 {
+                step_down(members, follower);
+            }
+        }
+        members.advance(SECOND);
+        let answers = members.calls[first..].iter().flat_map(|it| &it.answers);
+        assert!(
+            answers
+                .filter_map(|it| it.json()["seq"].as_u64())
+                .eq(1..=20)
+        );
+    });
+}
+
+#[test]
+fn subscriber_beside_a_worker_repeats_no_job_when_it_leaves() {
+    with_members(|members, leader, follower| {
+        let number = pull(members, leader);
+        let observer = Connection::open(&mut members.hosts, follower, "A");
+        for turns in 0..10 {
+            observer.write(&mut members.hosts, "SUB _INBOX.> 1\r\n");
+            members.advance(10 * MILLISECOND);
+            members.ask(leader, Message::new("s.a", "job"));
+            members.run_turns(10 * turns, MILLISECOND);
+            observer.write(&mut members.hosts, "UNSUB 1\r\n");
+            members.advance(SECOND);
+        }
+        let deliveries = members.calls[number].answers.iter();
+        assert!(
+            deliveries
+                .map(|it| it.delivery().unwrap().count)
+                .eq([1; 10])
+        );
+    });
+}
