@@ -161,6 +161,7 @@ JOBS = [
         ("release", "tools"), only_with=f"{SUITES}/review/parity7/lib.py"),
     group("walls"),
     group("files"),
+    group("restarts"),
     Job("compare-files", WAITS, f"python3 -B tests/clients/configuration/compare.py {SERVER} target/tools/nats-server",
         ("release", "tools")),
     suite("replica-histories", "scenarios/jetstream/histories.py --count 3 -- --cores 2",

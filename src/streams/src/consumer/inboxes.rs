@@ -24,11 +24,12 @@ const SWEEP_PERIOD: Nanos = 10 * SECOND;
 /// those of its next request.
 const BUSY_FOR: Nanos = SECOND;
 
-/// Replaces [`BUSY_FOR`] for the filled requests before the last one. It spans a round.
-const DELIVERY_TIME: Nanos = 100 * MILLISECOND;
+/// Time after its first filled request at which an inbox is checked. That of a `fetch` has no
+/// subscriber any more.
+const NEW_FOR: Nanos = 100 * MILLISECOND;
 
-/// Most of those requests that count as busy.
-const DELIVERIES_MAX: usize = 32;
+/// Most new inboxes whose clients count as waiting.
+const NEW_CREDITS_MAX: usize = 32;
 
 /// Most inboxes of each kind, unless `max_waiting` is higher.
 const COUNT_MAX: usize = 1024;
@@ -47,6 +48,21 @@ fn stem(subject: &[u8]) -> &[u8] {
     stem.filter(|it| it.contains(&b'.')).unwrap_or(subject)
 }
 
+/// Whether an inbox has a subscriber.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    /// Its only request is filled, so it is forgotten without a subscriber.
+    Unchecked,
+    /// Its only request has expired, so it is forgotten if a subscriber has got that status.
+    Expired,
+    Present,
+    Absent,
+}
+
+impl Presence {
+    const ALL: [Self; 4] = [Self::Unchecked, Self::Expired, Self::Present, Self::Absent];
+}
+
 /// What is known of the client behind an inbox.
 pub(super) struct Inbox {
     /// The reply subject of its last request that has ended.
@@ -57,8 +73,7 @@ pub(super) struct Inbox {
     has_heartbeats: bool,
     /// Whether it has sent several requests.
     is_repeated: bool,
-    /// Whether the last answer has found no subscriber.
-    is_absent: bool,
+    presence: Presence,
     /// When its last request has ended, or its absence has begun.
     since: Nanos,
 }
@@ -75,7 +90,10 @@ impl Inbox {
         Self {
             subject,
             credit,
-            is_absent: interest.has_receivers() == Some(false),
+            presence: match interest.has_receivers() {
+                Some(false) => Presence::Absent,
+                _ => Presence::Unchecked,
+            },
             interest,
             has_heartbeats,
             is_repeated: false,
@@ -83,8 +101,20 @@ impl Inbox {
         }
     }
 
+    fn is_absent(&self) -> bool {
+        self.presence == Presence::Absent
+    }
+
     fn ask(&mut self, context: &Context) {
-        (self.interest).ask(context, &self.subject, Receivers::Any, 0);
+        let mut receivers = Receivers::Any;
+        // Some libraries take the answers to all their fetches with one wildcard, which stays.
+        if self.presence == Presence::Unchecked && stem(&self.subject) == &*self.subject {
+            receivers = Receivers::Literal;
+            if !self.interest.is_asking() {
+                self.interest = Interest::default();
+            }
+        }
+        self.interest.ask(context, &self.subject, receivers, 0);
     }
 }
 
@@ -95,7 +125,7 @@ type ByStem = BTreeMap<Box<[u8]>, Inbox>;
 pub(super) struct Inboxes {
     /// Those whose subscribers are checked after each change of interest.
     watched: ByStem,
-    /// Those with one filled request so far. Most belong to a `fetch`, and are never used again.
+    /// Those whose first request has just been filled. Most belong to a `fetch`.
     new: ByStem,
     /// The latest of those, which costs a `fetch` no search.
     last: Option<Inbox>,
@@ -103,6 +133,8 @@ pub(super) struct Inboxes {
     needs_poll: bool,
     /// Time of the last search for old inboxes, or of the first inbox since.
     swept_at: Nanos,
+    /// When the new inboxes are checked, if there are any with heartbeats.
+    check_at: Option<Nanos>,
 }
 
 impl Inboxes {
@@ -138,7 +170,8 @@ impl Inboxes {
             if self.watched.get(key).is_some_and(|it| !it.has_heartbeats) {
                 self.watched.remove(key);
             }
-        } else if let Some(inbox) = self.take_new(key) {
+        } else if let Some(mut inbox) = self.take_new(key) {
+            inbox.presence = Presence::Present;
             self.watch(inbox);
         }
         let watched = self.watched.get_mut(key);
@@ -147,6 +180,10 @@ impl Inboxes {
             return Interest::default();
         };
         inbox.is_repeated = true;
+        if has_heartbeats && matches!(inbox.presence, Presence::Unchecked | Presence::Expired) {
+            inbox.presence = Presence::Present;
+            inbox.interest = Interest::default();
+        }
         match *inbox.subject == *subject {
             true => inbox.interest.inherit(context),
             false => Interest::default(),
@@ -156,24 +193,34 @@ impl Inboxes {
     /// Notes a request that has got all its messages.
     pub(super) fn note_filled(&mut self, inbox: Inbox) {
         if let Some(known) = self.watched.get_mut(stem(&inbox.subject)) {
-            if !known.is_absent && !known.interest.is_asking() {
+            if !known.is_absent() && !known.interest.is_asking() {
                 known.subject = inbox.subject;
                 known.interest = inbox.interest;
             }
-        } else if let Some(inbox) = self.last.replace(inbox)
+            return;
+        }
+        if inbox.has_heartbeats {
+            self.check_at.get_or_insert(inbox.since + NEW_FOR);
+        }
+        if let Some(inbox) = self.last.replace(inbox)
             && inbox.has_heartbeats
             && inbox.subject.len() <= SUBJECT_BYTES_MAX
         {
             if self.is_full(&self.new) {
                 self.new.clear();
             }
-            self.start_sweeps(inbox.since);
             self.new.entry(stem(&inbox.subject).into()).or_insert(inbox);
         }
     }
 
-    /// Notes a request without a subscriber, or one whose last status may find none.
-    pub(super) fn note_doubtful(&mut self, inbox: Inbox, context: &Context) {
+    /// Notes a request whose last status may find no subscriber.
+    pub(super) fn note_expired(&mut self, mut inbox: Inbox, context: &Context) {
+        inbox.presence = Presence::Expired;
+        self.check(inbox, context);
+    }
+
+    /// Watches an inbox, and asks for its subscribers.
+    pub(super) fn check(&mut self, inbox: Inbox, context: &Context) {
         if let Some(inbox) = self.watch(inbox) {
             inbox.ask(context);
             self.needs_poll = true;
@@ -184,10 +231,10 @@ impl Inboxes {
     pub(super) fn note_lost(&mut self, subject: &[u8], context: &Context) {
         let key = stem(subject);
         if let Some(mut inbox) = self.take_new(key).or_else(|| self.watched.remove(key)) {
-            inbox.is_absent = true;
+            inbox.presence = Presence::Absent;
             inbox.since = context.now();
             inbox.interest = Interest::default();
-            self.note_doubtful(inbox, context);
+            self.check(inbox, context);
         }
     }
 
@@ -195,7 +242,7 @@ impl Inboxes {
         let key = Box::<[u8]>::from(stem(&inbox.subject));
         if self.watched.contains_key(&key) {
             let known = self.watched.get_mut(&key)?;
-            if inbox.is_absent {
+            if inbox.is_absent() {
                 *known = Inbox {
                     // One status must stand for all numbered requests.
                     credit: match known.subject == inbox.subject {
@@ -208,19 +255,15 @@ impl Inboxes {
             }
             return Some(known);
         }
-        if self.is_full(&self.watched) {
-            // Cancelled fetches must not take the places of workers.
+        if self.is_full(&self.watched) && inbox.presence != Presence::Unchecked {
+            // Fetches must not take the places of workers.
             self.watched.retain(|_, it| it.is_repeated);
         }
-        self.start_sweeps(inbox.since);
+        if self.watched.is_empty() {
+            self.swept_at = inbox.since;
+        }
         let has_room = inbox.subject.len() <= SUBJECT_BYTES_MAX && !self.is_full(&self.watched);
         has_room.then(|| self.watched.entry(key).or_insert(inbox))
-    }
-
-    fn start_sweeps(&mut self, now: Nanos) {
-        if self.watched.is_empty() && self.new.is_empty() {
-            self.swept_at = now;
-        }
     }
 
     /// Asks for the subscribers of the watched inboxes, because subscriptions have changed.
@@ -246,56 +289,84 @@ impl Inboxes {
                     self.needs_poll = true;
                     return true;
                 }
-                let is_absent = inbox.interest.has_receivers() == Some(false);
-                if std::mem::replace(&mut inbox.is_absent, is_absent) != is_absent {
-                    inbox.since = now;
-                    has_new_absence |= is_absent;
-                    if !is_absent {
+                match (
+                    inbox.presence,
+                    inbox.interest.has_receivers() == Some(false),
+                ) {
+                    (Presence::Unchecked, true) | (Presence::Expired, false) => return false,
+                    (Presence::Absent, true) => {}
+                    (_, true) => {
+                        inbox.presence = Presence::Absent;
+                        inbox.since = now;
+                        has_new_absence = true;
+                    }
+                    (Presence::Absent, false) => {
                         let fields = inbox.credit.fields();
                         protocol::status(out, &inbox.subject, status::REQUEST_TIMEOUT, &fields);
+                        inbox.presence = Presence::Present;
+                        return inbox.has_heartbeats;
                     }
+                    (_, false) => inbox.presence = Presence::Present,
                 }
-                is_absent || (inbox.is_repeated && inbox.has_heartbeats)
+                true
             });
         }
         has_new_absence
     }
 
-    /// Returns when [`forget_old`](Self::forget_old) must be called.
+    /// Returns when [`run_timers`](Self::run_timers) must be called.
     pub(super) fn next_timer(&self) -> Nanos {
-        match self.watched.is_empty() && self.new.is_empty() {
+        self.sweep_at().min(self.check_at.unwrap_or(NEVER))
+    }
+
+    fn sweep_at(&self) -> Nanos {
+        match self.watched.is_empty() {
             true => NEVER,
             false => self.swept_at + SWEEP_PERIOD,
         }
     }
 
-    pub(super) fn forget_old(&mut self, now: Nanos) {
-        if self.next_timer() <= now {
+    /// Forgets the inboxes that have been absent for long, and checks the new ones.
+    pub(super) fn run_timers(&mut self, context: &Context) {
+        let now = context.now();
+        if self.sweep_at() <= now {
             self.swept_at = now;
-            let is_recent = |it: &Inbox| now < it.since + KEPT_FOR;
-            self.watched.retain(|_, it| !it.is_absent || is_recent(it));
-            self.new.retain(|_, it| is_recent(it));
+            (self.watched).retain(|_, it| !it.is_absent() || now < it.since + KEPT_FOR);
         }
+        if self.check_at.take_if(|it| *it <= now).is_some() {
+            let is_due = |it: &mut Inbox| it.has_heartbeats && it.since + NEW_FOR <= now;
+            let mut due =
+                Vec::from_iter(self.new.extract_if(.., |_, it| is_due(it)).map(|it| it.1));
+            due.extend(self.last.take_if(is_due));
+            due.into_iter().for_each(|it| self.check(it, context));
+            if self.unchecked().next().is_some() {
+                self.check_at = Some(now + NEW_FOR);
+            }
+        }
+    }
+
+    fn unchecked(&self) -> impl Iterator<Item = &Inbox> {
+        let last = self.last.iter().filter(|it| it.has_heartbeats);
+        last.chain(self.new.values())
     }
 
     /// Returns the subjects whose clients may wait for this consumer, with their credits.
     pub(super) fn credits(&self, now: Nanos) -> impl Iterator<Item = (&[u8], Credit)> {
-        let last =
-            (self.last.iter()).filter(move |it| it.has_heartbeats || now < it.since + BUSY_FOR);
-        let new = (self.new.values()).filter(move |it| now < it.since + DELIVERY_TIME);
+        let is_busy = move |it: &&Inbox| !it.has_heartbeats && now < it.since + BUSY_FOR;
+        let new = self.unchecked().take(NEW_CREDITS_MAX);
         let all = new
-            .take(DELIVERIES_MAX)
-            .chain(last)
+            .chain(self.last.iter().filter(is_busy))
             .chain(self.watched.values());
         all.map(|it| (&*it.subject, it.credit))
     }
 
-    /// Appends the watched inboxes for the next leader.
+    /// Appends the inboxes for the next leader.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        for inbox in self.watched.values() {
+        for inbox in self.watched.values().chain(self.unchecked()) {
             put_bytes(out, &inbox.subject);
             put_all(out, &[inbox.credit.messages, inbox.credit.bytes]);
-            out.extend([inbox.has_heartbeats, inbox.is_repeated, inbox.is_absent].map(u8::from));
+            out.extend([inbox.has_heartbeats, inbox.is_repeated].map(u8::from));
+            out.push(inbox.presence as u8);
         }
     }
 
@@ -310,10 +381,10 @@ impl Inboxes {
             interest: Interest::default(),
             has_heartbeats: reader.flag()?,
             is_repeated: reader.flag()?,
-            is_absent: reader.flag()?,
+            presence: *Presence::ALL.get(reader.small()? as usize)?,
             since: context.now(),
         };
-        self.note_doubtful(inbox, context);
+        self.check(inbox, context);
         Some(())
     }
 }

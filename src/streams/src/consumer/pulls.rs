@@ -317,7 +317,7 @@ impl Pulls {
                 self.needs_poll |= pull.interest.poll();
                 let is_absent = pull.interest.has_receivers() == Some(false);
                 if is_absent {
-                    self.inboxes.note_doubtful(pull.take_inbox(now), context);
+                    self.inboxes.check(pull.take_inbox(now), context);
                 }
                 !is_absent
             });
@@ -456,13 +456,13 @@ impl Pulls {
             self.checked_at = now;
             self.ask(usize::MAX, context, 0);
         }
-        self.inboxes.forget_old(now);
+        self.inboxes.run_timers(context);
         if self.due <= now {
             self.waiting.retain_mut(|pull| {
                 if pull.expires_at <= now {
                     pull.end(status::REQUEST_TIMEOUT, outlet);
                     if pull.has_heartbeats() {
-                        self.inboxes.note_doubtful(pull.take_inbox(now), context);
+                        self.inboxes.note_expired(pull.take_inbox(now), context);
                     }
                 } else if pull.due() <= now {
                     pull.sent_at = now;

@@ -277,10 +277,9 @@ fn slow_workers_that_number_their_pulls_go_on_after_a_kill() {
         connection.write(&mut members.hosts, "SUB inbox.> 1\r\n");
         let body = json!({"batch": 1, "expires": 30 * SECOND, "idle_heartbeat": 15 * SECOND});
         let pull = Message::api("CONSUMER.MSG.NEXT.S.C", &body);
-        for (number, worker) in [1, 2]
-            .iter()
-            .flat_map(|n| workers.iter().map(move |w| (n, w)))
-        {
+        // Half of them are at their first job.
+        let first = workers.iter().map(|it| (1, it));
+        for (number, worker) in first.chain(workers[..20].iter().map(|it| (2, it))) {
             call(members, follower, Message::new("s.a", "job"));
             connection.publish(&mut members.hosts, &pull, &format!("{worker}.{number}"));
         }
