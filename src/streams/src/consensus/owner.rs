@@ -313,6 +313,14 @@ impl Group {
             .filter(|_| self.leader.is_none())
     }
 
+    /// Returns whether another voter could begin a reign.
+    pub(crate) fn has_fit_peer(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| {
+            let mut others = node.members().voters().filter(|it| it.replica != node.id());
+            others.any(|it| self.peers.is_fit(it, node.members()))
+        })
+    }
+
     /// Returns whether a frame of a member has arrived recently.
     pub(crate) fn hears(&self, member: &str) -> bool {
         self.peers.of_member(member).is_some()

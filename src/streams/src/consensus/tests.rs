@@ -281,7 +281,8 @@ fn membership_changes_by_one_seat_while_nothing_else_is_in_flight() {
             ..Default::default()
         })
     });
-    trio.pass_ticks(20);
+    // No owner ends the reign, so the first step of the stepdown takes all its time.
+    trio.pass_ticks(60);
     assert!(trio.0[1].group.is_leader() && trio.0[1].group.status().seats.len() == 1);
 }
 

@@ -93,6 +93,8 @@ impl Handover {
         match &mut self.phase {
             // A successor that claims the relay does so before it proposes its first entry.
             Phase::Vacant if home.group.borrow().has_reign_after(self.term) => return true,
+            // A cluster that stops as a whole must not wait for a successor.
+            Phase::Vacant if !home.group.borrow().has_fit_peer() => return true,
             Phase::Meeting(successor, flush) => {
                 if flush.has_ended(links) {
                     self.relay.unsubscribe(&mut stream.relay_parts());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use crate::interface::{DISK_THREADS_MAX, Disk, DiskJob, Nanos};
 
@@ -20,6 +20,7 @@ pub(crate) struct DiskSample {
     pub(crate) has_synced: bool,
     /// Whether the device or the file system has failed.
     pub(crate) has_failed: bool,
+    pub(crate) written_bytes: u64,
 }
 
 /// What a job tells the stream thread while it runs.
@@ -31,6 +32,7 @@ struct Progress {
     is_long_call: AtomicBool,
     has_synced: AtomicBool,
     has_failed: AtomicBool,
+    written_bytes: AtomicU64,
 }
 
 impl Progress {
@@ -38,6 +40,7 @@ impl Progress {
     fn add_to(&self, sample: &mut DiskSample) {
         sample.has_synced |= self.has_synced.swap(false, Relaxed);
         sample.has_failed |= self.has_failed.swap(false, Relaxed);
+        sample.written_bytes += self.written_bytes.swap(0, Relaxed);
     }
 }
 
@@ -126,6 +129,10 @@ impl WatchedDisk<'_> {
         result
     }
 
+    fn note_write(&self, data: &[u8]) {
+        (self.progress.written_bytes).fetch_add(data.len() as u64, Relaxed);
+    }
+
     fn count_sync(&self, result: io::Result<()>) -> io::Result<()> {
         self.count(result)
             .inspect(|()| self.progress.has_synced.store(true, Relaxed))
@@ -203,10 +210,12 @@ impl Disk for WatchedDisk<'_> {
     }
 
     fn write(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.note_write(data);
         self.count(self.disk.write(path, offset, data))
     }
 
     fn write_uncached(&self, path: &str, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.note_write(data);
         self.count(self.disk.write_uncached(path, offset, data))
     }
 

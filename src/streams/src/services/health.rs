@@ -28,6 +28,16 @@ const FAILURE_TICKS: u32 = 30;
 /// Ticks without a sync after which the speed of the disk is unknown.
 const IDLE_TICKS: u32 = 100;
 
+/// Ticks over which the written bytes are summed up. They fade during that time.
+const LOAD_TICKS: u64 = 64;
+
+/// Bytes in that time from which a disk reports a load.
+const LOAD_BYTES: u64 = 1 << 20;
+
+/// Bytes in that time from which a disk may stall by its own load. A replicated load of this size
+/// also shows on the other disks.
+const HEAVY_LOAD_BYTES: u64 = 8 * LOAD_BYTES;
+
 /// Ticks for which the clock must differ from most others. They span two reports of each member.
 const CLOCK_TICKS: u32 = 25;
 
@@ -81,6 +91,9 @@ pub(crate) struct HealthReport {
     phase: Phase,
     /// The longest recent stall of the disk in ticks, or `None` without a recent sync.
     stalled_ticks: Option<u32>,
+    /// Whether the disk has recently written more than a few pages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_load: bool,
 }
 
 /// How much speaks against further work for a member. The least is the best.
@@ -146,6 +159,8 @@ pub(crate) struct MemberHealth {
     own: HealthReport,
     peers: BTreeMap<Member, Peer>,
     missing_bytes: u64,
+    /// Bytes that the disk has written in about [`LOAD_TICKS`].
+    load_bytes: u64,
     /// Whether a job was stalled at the last tick.
     was_stalled: bool,
     /// Ticks until the speed of the disk is unknown.
@@ -237,6 +252,9 @@ impl MemberHealth {
     }
 
     fn measure_speed(&mut self, disk: DiskSample) {
+        self.load_bytes += disk.written_bytes;
+        self.load_bytes -= self.load_bytes / LOAD_TICKS;
+        self.own.has_load = self.load_bytes >= LOAD_BYTES;
         let has_work = disk.stalled_ticks > 0 || disk.has_synced;
         // A stall ends only in the tick after its last one.
         let is_stalled =
@@ -266,10 +284,13 @@ impl MemberHealth {
         self.is_slow = self.slow_ticks == ILL_TICKS || (self.is_slow && self.slow_ticks > 0);
     }
 
-    /// Returns whether most of the disks whose speed is known are much faster.
+    /// Returns whether most of the disks whose speed is known are much faster. Against a heavy
+    /// load, an idle one proves nothing.
     fn is_majority_faster(&self) -> bool {
         let reports = self.peers.values().map(|it| it.report);
-        let others = reports.filter(|it| it.stalled_ticks.is_some());
+        let others = reports.filter(|it| {
+            it.stalled_ticks.is_some() && (it.has_load || self.load_bytes < HEAVY_LOAD_BYTES)
+        });
         let faster = others.clone().filter(|it| it.is_faster_than(self.own));
         2 * faster.count() > 1 + others.count()
     }
@@ -302,6 +323,8 @@ mod tests {
     struct Trio {
         members: [MemberHealth; 3],
         ticks: u32,
+        /// What each disk writes in a tick.
+        written_bytes: [u64; 3],
     }
 
     impl Trio {
@@ -314,6 +337,7 @@ mod tests {
                         stalled_ticks: it,
                         has_synced: it == 0,
                         has_failed: false,
+                        written_bytes: self.written_bytes[own],
                     });
                     self.members[own].tick(sample.unwrap_or_default(), 0);
                     let report = self.members[own].own();
@@ -327,6 +351,18 @@ mod tests {
     }
 
     const WELL: [Phase; 3] = [Phase::Well; 3];
+
+    #[test]
+    fn disk_under_a_heavy_load_is_slow_only_beside_disks_with_load() {
+        for (other_bytes, is_slow) in [(200, false), (4 << 20, true)] {
+            let mut trio = Trio {
+                written_bytes: [4 << 20, other_bytes, other_bytes],
+                ..Trio::default()
+            };
+            let phase = trio.run(65, [Some(5), Some(0), Some(0)])[0];
+            assert_eq!(phase == Phase::Ill(Ailment::Slow), is_slow);
+        }
+    }
 
     #[test]
     fn disk_is_slow_only_beside_a_faster_majority_with_work() {

@@ -208,6 +208,7 @@ impl RelayParts<'_> {
             }
         }
         let mut own = self.mailbox.take();
+        let mut has_equals = false;
         self.mailbox.set_taken(0);
         let mut copies = BTreeMap::<u64, usize>::new();
         for mut input in read_input(reader.0) {
@@ -215,12 +216,21 @@ impl RelayParts<'_> {
             // Only a request can have waited here since then.
             let may_have_copy = overlap_start <= input.arrived_at || input.purpose == Purpose::Api;
             if may_have_copy && !own.is_empty() {
-                *copies
+                let count = copies
                     .entry(digest(input.purpose, input.message))
-                    .or_default() += 1;
+                    .or_default();
+                let is_plain = input.purpose == Purpose::Publish && input.message.reply.is_empty();
+                has_equals |= is_plain && *count > 0;
+                *count += 1;
             }
             input.id = ids.get(&input.id).map_or(0, |it| *it);
             self.add_relayed(input);
+        }
+        if has_equals {
+            log::warn!(
+                "{} may have missed messages in a handover, because they are equal and have no reply subject",
+                self.contents.name()
+            );
         }
         let mut is_copy = |purpose, message: Message| {
             let count = copies.get_mut(&digest(purpose, message));

@@ -1,6 +1,7 @@
 //! Delivers a message directly if nothing must be chosen, counted down or settled. Most messages
 //! have one receiver, or only receivers on other shards.
 
+use super::lost::drop_if_lost;
 use super::{Feed, Reach};
 use crate::engine::Edge;
 use crate::engine::connections::{Connection, Output, Side, Wires};
@@ -301,7 +302,7 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         Receivers::Shards(_) | Receivers::Pattern(..) => true,
     };
     let is_simple = F::REACH != Reach::ThisShard && is_elsewhere && is_only_sent(message, shards);
-    // The pipeline reports a job that reaches nobody.
+    // A job that reaches nobody must be reported.
     if !is_simple || message.is_from_stream && shards.is_empty() {
         return false;
     }
@@ -335,7 +336,9 @@ pub(super) fn copy_series_directly<'a, F: Feed<'a>>(
     feed: &mut F,
 ) -> bool {
     !feed.may_have_run() && copy_to_only_receiver(parts, receivers, message, feed, true)
-        || message.is_from_stream && copy_stored(parts, receivers, message, feed)
+        || message.is_from_stream
+            && (copy_stored(parts, receivers, message, feed)
+                || drop_if_lost(parts, receivers, message, feed))
 }
 
 /// Works like [`copy_to_only_receiver`] for the deliveries of a consumer to one client, whose lines

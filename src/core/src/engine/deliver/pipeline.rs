@@ -6,7 +6,6 @@ use super::copy::{Ending, Fanout};
 use super::direct::{copy_series_directly, copy_to_only_receiver, send_to_shards_only};
 use super::groups::{Among, Member, choose_member};
 use super::held::Stopped;
-use super::lost::report_lost;
 use super::picks::pick_if_due;
 use super::runs::{Allowance, Plan};
 use super::settle::{check_permit, settle};
@@ -202,11 +201,6 @@ impl Deliveries {
         let found = parts
             .interest
             .complete(found, message.account, message.subject);
-        if message.is_from_stream && parts.interest.matched(found).0.is_empty() {
-            report_lost(parts, message);
-            feed.consume(message);
-            return Outcome::Plain;
-        }
         let Parts {
             cx,
             interest,

@@ -340,3 +340,17 @@ fn subscriber_beside_a_worker_repeats_no_job_when_it_leaves() {
         );
     });
 }
+
+#[test]
+fn stop_of_all_members_waits_for_no_successor() {
+    for turns in [0, 30, 100] {
+        with_members(|members, leader, _| {
+            let start = members.now();
+            members.begin_stop(&[leader]);
+            members.run_turns(turns, MILLISECOND);
+            members.begin_stop(&[(leader + 1) % 3, (leader + 2) % 3]);
+            members.await_stops();
+            assert!(members.now() - start < 4 * SECOND);
+        });
+    }
+}
