@@ -86,8 +86,8 @@ pub enum LinkCommand {
     /// version differs from this value.
     AwaitInterestChange(u64),
     /// Asks for a [`LinkEvent::Answer`] with this id when each shard has ended its present turn.
-    /// Its messages so far are then with the links and in the lane to the routes, and it matches
-    /// later ones against all subscriptions that are confirmed by now.
+    /// Each message that a shard has matched has then reached its links, or the lane to the routes.
+    /// Later messages find all subscriptions that were confirmed before this command.
     AwaitShards(u64),
 }
 

@@ -354,7 +354,7 @@ impl Committer {
         self.request_snapshot();
     }
 
-    /// Takes the next step towards the end of an unused lease. Only a snapshot can end it.
+    /// Gives an unused lease on the shared log back, which needs a snapshot of the journal.
     #[cold]
     fn give_lease_back(&mut self, lease: Lease, now: Nanos) {
         if !self.has_room_for_work() {

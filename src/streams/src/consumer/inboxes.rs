@@ -51,9 +51,9 @@ fn stem(subject: &[u8]) -> &[u8] {
 /// Whether an inbox has a subscriber.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
-    /// Its only request is filled, so it is forgotten without a subscriber.
+    /// The inbox has had one pull, which is filled. It is kept only if it still has a subscriber.
     Unchecked,
-    /// Its only request has expired, so it is forgotten if a subscriber has got that status.
+    /// The inbox has had one pull, which has expired. It is kept only if no subscriber got the 408.
     Expired,
     Present,
     Absent,
@@ -63,7 +63,7 @@ impl Presence {
     const ALL: [Self; 4] = [Self::Unchecked, Self::Expired, Self::Present, Self::Absent];
 }
 
-/// What is known of the client behind an inbox.
+/// The reply subject of a worker, with the credit that a status 408 must give back to it.
 pub(super) struct Inbox {
     /// The reply subject of its last request that has ended.
     subject: Box<[u8]>,
@@ -123,11 +123,11 @@ type ByStem = BTreeMap<Box<[u8]>, Inbox>;
 /// The inboxes that have had a request.
 #[derive(Default)]
 pub(super) struct Inboxes {
-    /// Those whose subscribers are checked after each change of interest.
+    /// The inboxes whose subscribers are checked after each change of interest.
     watched: ByStem,
-    /// Those whose first request has just been filled. Most belong to a `fetch`.
+    /// The inboxes whose first pull has just been filled. Most belong to a `fetch`.
     new: ByStem,
-    /// The latest of those, which costs a `fetch` no search.
+    /// The inbox of the last filled pull, unless that is watched. It spares a `fetch` the search.
     last: Option<Inbox>,
     max_waiting: usize,
     needs_poll: bool,
@@ -278,8 +278,8 @@ impl Inboxes {
         self.needs_poll && self.watched.values().any(|it| it.interest.is_asking())
     }
 
-    /// Takes the answers that have arrived, and lets each client that is back pull again. Returns
-    /// whether one has gone.
+    /// Applies the answers about subscribers, and appends a status 408 for each inbox that has one
+    /// again. Returns whether an inbox has lost its subscriber.
     pub(super) fn poll(&mut self, out: &mut Vec<u8>, now: Nanos) -> bool {
         let mut has_new_absence = false;
         if std::mem::take(&mut self.needs_poll) {

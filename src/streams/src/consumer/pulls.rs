@@ -70,7 +70,7 @@ impl Pull {
         self.request.idle_heartbeat > 0
     }
 
-    /// Takes what is kept of a request that ends.
+    /// Moves the reply subject of a pull that ends into an [`Inbox`].
     fn take_inbox(&mut self, now: Nanos) -> Inbox {
         let subject = std::mem::take(&mut self.reply);
         let interest = std::mem::take(&mut self.interest);
@@ -304,8 +304,8 @@ impl Pulls {
             || self.inboxes.is_asking()
     }
 
-    /// Takes the answers that have arrived. Of a request without a subscriber, only its inbox is
-    /// kept, because its client may reconnect.
+    /// Applies the answers about subscribers, and removes each pull without one. Its [`Inbox`]
+    /// stays, because its client may reconnect.
     pub(super) fn poll_interest(&mut self, outlet: &mut Outlet, context: &Context) {
         let now = context.now();
         if self.inboxes.poll(outlet.buffer(), now) {

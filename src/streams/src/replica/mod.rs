@@ -338,8 +338,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes the next step towards the relay of the previous leader. Returns whether the stream
-    /// may handle its input.
+    /// Advances the [`Succession`] of a new leader. Returns `false` while its input must wait for
+    /// that of the previous leader.
     async fn succeed(&mut self, stream: &mut Stream) -> Result<bool, Setback> {
         self.handle_mail(stream).await?;
         if let Some(succession) = &mut self.succession

@@ -66,7 +66,7 @@ impl Succession {
         self.offer.reign
     }
 
-    /// Takes the answer to the claim.
+    /// Stores the relay that the previous leader has sent. An empty one ends the wait.
     pub(super) fn receive(&mut self, relayed: Bytes, home: &Home) {
         self.phase = match self.phase {
             Phase::Claimed(_) if relayed.is_empty() => Phase::Claimed(0),
