@@ -6,6 +6,7 @@ mod dry_run;
 mod encryption;
 mod founding;
 pub(crate) mod go_cluster;
+mod handovers;
 mod isolation;
 mod lifecycle;
 mod links;

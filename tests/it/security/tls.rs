@@ -72,6 +72,16 @@ fn start_server_with_certificate_users(driver: Driver, authority: &Authority) ->
         .start()
 }
 
+/// async-nats waits for this INFO, because it trusts none from before the handshake.
+#[test]
+fn client_that_takes_updates_gets_info_again_over_tls() {
+    let authority = Authority::new();
+    let server = tls_builder(Driver::Epoll, &authority, "", "").start();
+    let mut client = RawClient::connect_tls(server.address(), &TlsClient::new(&authority).config());
+    client.send("CONNECT {\"verbose\":false,\"protocol\":1}\r\nPING\r\n");
+    client.expect("PONG\r\nINFO {");
+}
+
 #[test]
 fn tls_versions_and_debug_log() {
     both_drivers(|driver| {

@@ -30,6 +30,10 @@ pub struct Frame {
     pub bytes: Bytes,
 }
 
+/// Queue group of both leaders in the handover of a stream. Only one of them gets each message in
+/// it, which tells how many equal messages there are.
+pub const TALLY_GROUP: &str = "$JS.HANDOVER";
+
 /// Command for the shard that owns the routes.
 #[derive(Clone, Debug)]
 pub enum RouteCommand {
@@ -43,6 +47,9 @@ pub enum RouteCommand {
         /// Whether the messages of a route get the [`LATE_MARK`] while it is late with this
         /// PONG. An earlier leader may have handled other copies of them.
         marks_late_messages: bool,
+        /// Whether the hubs of this server are pinged, too. Each member tells them its own
+        /// subscriptions, and gets its own copies.
+        awaits_hubs: bool,
     },
     /// Lets all other gnatsd hold or release their publishers of a subject.
     Hold(Box<Hold>),

@@ -127,6 +127,8 @@ pub(super) struct Inboxes {
     watched: ByStem,
     /// The inboxes whose first pull has just been filled. Most belong to a `fetch`.
     new: ByStem,
+    /// The new inboxes that had no subscriber at their check. A delivery can be lost after that.
+    gone: ByStem,
     /// The inbox of the last filled pull, unless that is watched. It spares a `fetch` the search.
     last: Option<Inbox>,
     max_waiting: usize,
@@ -143,7 +145,7 @@ impl Inboxes {
     }
 
     pub(super) fn state_bytes(&self) -> usize {
-        (self.watched.len() + self.new.len()) * INBOX_BYTES
+        (self.watched.len() + self.new.len() + self.gone.len()) * INBOX_BYTES
     }
 
     fn is_full(&self, inboxes: &ByStem) -> bool {
@@ -230,7 +232,8 @@ impl Inboxes {
     /// Notes that a delivery has found no subscriber, although the client may be back already.
     pub(super) fn note_lost(&mut self, subject: &[u8], context: &Context) {
         let key = stem(subject);
-        if let Some(mut inbox) = self.take_new(key).or_else(|| self.watched.remove(key)) {
+        let known = self.take_new(key).or_else(|| self.watched.remove(key));
+        if let Some(mut inbox) = known.or(self.gone.remove(key)) {
             inbox.presence = Presence::Absent;
             inbox.since = context.now();
             inbox.interest = Interest::default();
@@ -283,7 +286,7 @@ impl Inboxes {
     pub(super) fn poll(&mut self, out: &mut Vec<u8>, now: Nanos) -> bool {
         let mut has_new_absence = false;
         if std::mem::take(&mut self.needs_poll) {
-            self.watched.retain(|_, inbox| {
+            let mut stays = |inbox: &mut Inbox| {
                 inbox.interest.poll();
                 if inbox.interest.is_asking() {
                     self.needs_poll = true;
@@ -309,7 +312,13 @@ impl Inboxes {
                     (_, false) => inbox.presence = Presence::Present,
                 }
                 true
-            });
+            };
+            let ended = self.watched.extract_if(.., |_, it| !stays(it));
+            self.gone
+                .extend(ended.filter(|it| it.1.presence == Presence::Unchecked));
+            if self.is_full(&self.gone) {
+                self.gone.clear();
+            }
         }
         has_new_absence
     }
@@ -320,7 +329,7 @@ impl Inboxes {
     }
 
     fn sweep_at(&self) -> Nanos {
-        match self.watched.is_empty() {
+        match self.watched.is_empty() && self.gone.is_empty() {
             true => NEVER,
             false => self.swept_at + SWEEP_PERIOD,
         }
@@ -331,6 +340,7 @@ impl Inboxes {
         let now = context.now();
         if self.sweep_at() <= now {
             self.swept_at = now;
+            self.gone.retain(|_, it| now < it.since + SWEEP_PERIOD);
             (self.watched).retain(|_, it| !it.is_absent() || now < it.since + KEPT_FOR);
         }
         if self.check_at.take_if(|it| *it <= now).is_some() {

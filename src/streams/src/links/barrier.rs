@@ -1,15 +1,19 @@
 //! The waits until a member has its copy of each message that was sent before.
 
+use std::rc::Rc;
+
 use super::{Links, PendingAnswer, Ping};
 use crate::interface::{LinkCommand, LinkId};
 
 /// A PING on some links, and then the end of the present turn of each shard.
 ///
-/// After it, all servers and shards go by the present subscriptions of these links. No shard of
-/// this server still has a message that it has matched before.
+/// After it, all members, hubs and shards go by the present subscriptions of these links. No shard
+/// of this server still has a message that it has matched before.
 pub(crate) struct Flush {
     pings: Vec<Ping>,
     shards: Option<PendingAnswer>,
+    /// While this exists, fences also wait for hubs.
+    _running: Option<Rc<()>>,
 }
 
 impl Flush {
@@ -17,6 +21,7 @@ impl Flush {
         Self {
             pings: of.into_iter().map(|it| links.ping(it)).collect(),
             shards: None,
+            _running: (links.fences.as_ref()).map(|it| it.borrow().flushes.clone()),
         }
     }
 

@@ -3,6 +3,8 @@
 //! On a member, the PONG of a link counts only after a further fence, so it confirms subscriptions
 //! for the whole cluster. One fence runs at a time.
 
+use std::rc::Rc;
+
 use crate::interface::{LinkId, RouteCommand};
 
 /// What waits for one fence.
@@ -22,6 +24,8 @@ pub(super) struct Fences {
     incomplete: u64,
     running: Option<Fence>,
     next: Option<Fence>,
+    /// Each running [`Flush`](super::Flush) has a clone.
+    pub(super) flushes: Rc<()>,
 }
 
 impl Fences {
@@ -52,6 +56,7 @@ impl Fences {
         Some(RouteCommand::Fence {
             number: self.ended + 1,
             marks_late_messages: self.running.insert(next).is_for_leader,
+            awaits_hubs: Rc::strong_count(&self.flushes) > 1,
         })
     }
 

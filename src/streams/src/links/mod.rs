@@ -48,11 +48,13 @@ pub(crate) enum Purpose {
     LongAcknowledgement,
     /// Answers for flow control whose subjects name the domain and the account.
     LongFlowControl,
+    /// Second copies of published messages, which a handover counts.
+    Tally,
 }
 
 impl Purpose {
     /// All values in their order.
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::Api,
         Self::Publish,
         Self::DirectGet,
@@ -65,6 +67,7 @@ impl Purpose {
         Self::Restore,
         Self::LongAcknowledgement,
         Self::LongFlowControl,
+        Self::Tally,
     ];
 }
 

@@ -3,10 +3,11 @@
 //!
 //! | step | old leader | successor |
 //! | --- | --- | --- |
-//! | 1 | ends its reign, stays subscribed, and sends an *offer* | |
-//! | 2 | | is elected, subscribes, and sends a *claim* when all servers know that |
-//! | 3 | takes what was sent only to it, unsubscribes, and sends the relay | |
-//! | 4 | | takes its own copies of that input, and starts to serve |
+//! | 1 | joins the tally, and waits until all servers know that | |
+//! | 2 | ends its reign, stays subscribed, and sends an *offer* | |
+//! | 3 | | is elected, subscribes, and sends a *claim* when all servers know that |
+//! | 4 | takes what was sent only to it, unsubscribes, and sends the relay | |
+//! | 5 | | takes its own copies of that input, and starts to serve |
 //!
 //! The old leader starts no disk job meanwhile, because its successor would wait for that job.
 
@@ -14,7 +15,7 @@ use super::home::Home;
 use super::mail::{self, CLAIM, Mail, OFFER, PULLS_ENDED, RELAYED};
 use crate::api::{MILLISECOND, SECOND};
 use crate::interface::{Member, Nanos};
-use crate::links::Flush;
+use crate::links::{Flush, Ping};
 use crate::stream::{Relay, Stream};
 
 /// Longest time from the end of a reign until its relay is given up. It covers the election, and
@@ -23,6 +24,31 @@ const TIME_MAX: Nanos = 10 * SECOND;
 
 /// Time between two looks at the log and the mail.
 pub(super) const POLL_PERIOD: Nanos = 2 * MILLISECOND;
+
+/// The wait before a handover, after which each further message has a copy in the tally.
+pub(super) struct TallyStart {
+    flush: Flush,
+    /// Requests do not overtake messages, so after this PONG the mailbox has all earlier ones.
+    ping: Option<Ping>,
+}
+
+impl TallyStart {
+    pub(super) fn new(stream: &mut Stream, home: &Home) -> Self {
+        stream.relay_parts().set_tally(true);
+        Self {
+            flush: home.account.flush(),
+            ping: None,
+        }
+    }
+
+    /// Returns whether the wait has ended. If not, the current task is woken when it may have.
+    pub(super) fn has_ended(&mut self, home: &Home) -> bool {
+        let services = home.account.services();
+        let links = services.links();
+        let ping = || links.ping(services.api_link());
+        self.flush.has_ended(links) && links.is_confirmed(*self.ping.get_or_insert_with(ping))
+    }
+}
 
 /// How far a handover is.
 enum Phase {

@@ -38,7 +38,7 @@ use bytes::Bytes;
 
 use self::catch_up::CatchUp;
 pub(crate) use self::first_voter::Conversion;
-use self::handover::Handover;
+use self::handover::{Handover, TallyStart};
 use self::healing::Healing;
 use self::home::Home;
 use self::listing::Listing;
@@ -84,6 +84,7 @@ pub(crate) struct Replica {
     loading: Loading,
     listing: Listing,
     threshold: Threshold,
+    tally_start: Option<TallyStart>,
     handover: Option<Handover>,
     /// The offer of the last leader, until this replica begins a reign.
     offer: Option<Offer>,
@@ -126,6 +127,7 @@ impl Replica {
         Self {
             listing: Listing::new(&account, stream.contents().config()),
             threshold: Threshold::default(),
+            tally_start: None,
             handover: None,
             offer: None,
             succession: None,
@@ -199,7 +201,11 @@ impl Replica {
     /// Drops the input of a follower, or keeps it for a successor. Returns `false` if the server
     /// stops.
     fn drop_input(&mut self, stream: &mut Stream) -> bool {
-        let now = self.home.now();
+        self.drop_input_of(self.home.now(), stream)
+    }
+
+    /// Like [`drop_input`](Self::drop_input), for input that had arrived by the time `now`.
+    fn drop_input_of(&mut self, now: Nanos, stream: &mut Stream) -> bool {
         let mut items = stream.mailbox().take();
         for item in items.drain() {
             match (item, &mut self.handover) {
@@ -320,7 +326,6 @@ impl Replica {
             self.home.group.borrow_mut().fail(reason.to_owned());
             return Ok(());
         } else if !may_serve && stream.replicator().leads() && self.step_down(stream).await {
-            self.timer = 0;
             return Ok(());
         }
         check_reign(stream)?;
@@ -355,6 +360,7 @@ impl Replica {
             }
         }
         self.succession = None;
+        stream.relay_parts().set_tally(false);
         Ok(true)
     }
 
@@ -363,18 +369,31 @@ impl Replica {
         self.threshold.has_routes() && !self.home.directory.is_catalogue()
     }
 
-    /// Commits all changes, and ends the reign. Returns whether a handover follows.
+    /// Commits all changes, and ends the reign. Returns whether a handover follows, or is awaited.
     async fn step_down(&mut self, stream: &mut Stream) -> bool {
-        stream.contents().store_watchers();
-        stream.commit_everything().await;
         // Otherwise the contents may have uncommitted changes, and must be dropped at once.
-        let is_in_order = stream.replicator().leads() && self.home.view().reign != 0;
-        if is_in_order && self.has_relay() {
-            self.handover = Some(Handover::start(stream, &self.home));
-        } else {
-            stream.resign(None);
+        let hands_over = |it: &Self, stream: &Stream| {
+            it.has_relay() && stream.replicator().leads() && it.home.view().reign != 0
+        };
+        if self.tally_start.is_none() {
+            stream.contents().store_watchers();
+            self.tally_start =
+                hands_over(self, stream).then(|| TallyStart::new(stream, &self.home));
         }
+        stream.commit_everything().await;
         self.delayed_until = 0;
+        self.timer = 0;
+        if !hands_over(self, stream) {
+            stream.resign(None);
+        } else if (self.tally_start.as_mut()).is_some_and(|it| !it.has_ended(&self.home)) {
+            self.timer = self.home.now() + handover::POLL_PERIOD;
+            return true;
+        } else {
+            self.handover = Some(Handover::start(stream, &self.home));
+            // The successor has no copy of the input so far.
+            self.drop_input_of(0, stream);
+        }
+        self.tally_start = None;
         self.handover.is_some()
     }
 
@@ -444,6 +463,9 @@ impl Replica {
             let fenced_at = self.threshold.entry_at();
             self.succession = (self.offer.take())
                 .and_then(|it| Succession::start(it, fenced_at, stream, &self.home));
+            if self.succession.is_some() {
+                stream.relay_parts().set_tally(true);
+            }
             self.timer = 0;
         }
         Ok(())
@@ -629,6 +651,7 @@ impl Replica {
         contents.forget_messages();
         replicator.resume(Journal::default(), contents);
         self.state = state;
+        self.tally_start = None;
         self.succession = None;
         self.drafts = Drafts::default();
         self.healing = None;

@@ -9,6 +9,7 @@ use crate::links::protocol::{self, Message, Operation, Unread};
 use crate::links::{Address, Purpose};
 use crate::runtime::{NEVER, TaskId};
 use crate::services::Services;
+use crate::stream::digest;
 
 /// Most bytes that are reserved for the rest of a message before they have arrived.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
@@ -197,6 +198,9 @@ impl Streams {
             .links()
             .has_subscribed(address.task, arrival.link)
         {
+            Some(true) if address.purpose == Purpose::Tally => {
+                self.pass_tally(arrival, address, message);
+            }
             Some(true) => {
                 *previous = Some((sid, address));
                 self.pass_to_stream(arrival, address, message);
@@ -227,9 +231,19 @@ impl Streams {
             .has_subscribed(address.task, arrival.link)
             == Some(true)
         {
-            self.pass_to_stream(arrival, address, message);
+            match address.purpose {
+                Purpose::Tally => self.pass_tally(arrival, address, message),
+                _ => self.pass_to_stream(arrival, address, message),
+            }
         }
         Ok(())
+    }
+
+    /// Passes only the digest of a copy that is counted, so that it does not double the backlog.
+    #[cold]
+    fn pass_tally(&mut self, arrival: Arrival, address: Address, message: Message) {
+        let id = digest(Purpose::Publish, message);
+        self.pass_to_stream(arrival, Address { id, ..address }, Message::default());
     }
 
     pub(super) fn refuses_late(&self, task: Option<TaskId>, fence: u64) -> bool {

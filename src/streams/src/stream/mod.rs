@@ -52,7 +52,7 @@ pub(crate) use self::mailbox::{Command, Item, Mailbox};
 use self::publish::{Buffers, Intake};
 use self::reading::Outage;
 pub(crate) use self::reading::open_first;
-pub(crate) use self::relay::{Relay, RelayParts};
+pub(crate) use self::relay::{Relay, RelayParts, digest};
 use self::sources::Sources;
 use self::stage::Stage;
 pub(crate) use self::stage::Timers;
@@ -422,7 +422,7 @@ impl Stream {
             Purpose::Backup => self
                 .backups
                 .confirm_chunk(id, message, contents, committer.gate()),
-            Purpose::Restore | Purpose::Api => {}
+            Purpose::Restore | Purpose::Api | Purpose::Tally => {}
         }
         Ok(())
     }

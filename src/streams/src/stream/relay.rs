@@ -3,6 +3,9 @@
 //! A message without a subscriber is lost, so the subscriptions of both leaders overlap. The old
 //! one handles nothing after its last commit, and sends its input to the successor. That puts it
 //! before its own, from which it drops the second copies. Each publisher thus keeps its order.
+//!
+//! Bytes do not tell a second copy from an equal message. Both leaders therefore also share a queue
+//! group, in which each message arrives once. This *tally* says how many of each kind to keep.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -47,7 +50,7 @@ pub(crate) struct Relay {
 /// A message in the input of a relay.
 struct Input<'a> {
     purpose: Purpose,
-    /// The id that its consumer has in the relay.
+    /// The id that its consumer has in the relay, or the digest in a tally.
     id: ConsumerId,
     /// The time of the relay's member by which it had arrived.
     arrived_at: Nanos,
@@ -73,7 +76,7 @@ fn read_input(bytes: &[u8]) -> impl Iterator<Item = Input<'_>> {
 
 /// Returns a number that both copies of a message have. Servers change the wrapping of a reply
 /// subject and the headers of a trace, and a reply subject already tells messages apart.
-fn digest(purpose: Purpose, message: Message) -> u64 {
+pub(crate) fn digest(purpose: Purpose, message: Message) -> u64 {
     let mut hasher = DefaultHasher::new();
     let mark = match message.reply {
         b"" => message.headers,
@@ -81,6 +84,42 @@ fn digest(purpose: Purpose, message: Message) -> u64 {
     };
     (purpose as u8, message.subject, mark, message.payload).hash(&mut hasher);
     hasher.finish()
+}
+
+/// Returns the digest of own input, if the previous leader may have a copy of it.
+fn digest_of(item: &Item) -> Option<u64> {
+    match item {
+        Item::Message(to, message) => match to.purpose {
+            Purpose::Tally => Some(to.id),
+            // A get goes to only one member of its queue group.
+            Purpose::DirectGet => None,
+            purpose => Some(digest(purpose, *message)),
+        },
+        Item::Command(command) => match &**command {
+            Command::Api(it, _) => Some(digest(Purpose::Api, it.message("", &mut Vec::new()))),
+            _ => None,
+        },
+    }
+}
+
+/// How often messages with one digest have arrived while the subscriptions overlapped.
+#[derive(Default)]
+struct Arrivals {
+    relayed: usize,
+    own: usize,
+    /// The copies in the tallies of both leaders.
+    tallied: usize,
+}
+
+impl Arrivals {
+    /// Returns whether the first of the own messages is a second copy, and forgets it if so.
+    fn take_copy(&mut self) -> bool {
+        let is_copy = self.relayed > 0 && self.relayed + self.own > self.tallied;
+        if is_copy {
+            self.relayed -= 1;
+        }
+        is_copy
+    }
 }
 
 impl Relay {
@@ -189,6 +228,12 @@ impl Relay {
 }
 
 impl RelayParts<'_> {
+    /// Joins or leaves the queue group of the tally. The end of a reign leaves it, too.
+    pub(crate) fn set_tally(self, has_tally: bool) {
+        self.subscriptions.has_tally = has_tally;
+        (self.subscriptions).refresh(self.contents.config(), self.account, self.gate);
+    }
+
     /// Goes on with what the [`Relay`] of the previous reign has encoded. This reign must not have
     /// handled any input, and must have its own copies of all that the relay has. Its fence had
     /// begun the time `overlap` before the relay arrived.
@@ -208,47 +253,49 @@ impl RelayParts<'_> {
             }
         }
         let mut own = self.mailbox.take();
-        let mut has_equals = false;
+        let own = Vec::from_iter(own.drain().map(|it| (digest_of(&it), it)));
         self.mailbox.set_taken(0);
-        let mut copies = BTreeMap::<u64, usize>::new();
+        let mut arrivals = BTreeMap::<u64, Arrivals>::new();
         for mut input in read_input(reader.0) {
             // Earlier input has no copy, and must not pass for a later message with equal bytes.
             // Only a request can have waited here since then.
-            let may_have_copy = overlap_start <= input.arrived_at || input.purpose == Purpose::Api;
-            if may_have_copy && !own.is_empty() {
-                let count = copies
-                    .entry(digest(input.purpose, input.message))
-                    .or_default();
-                let is_plain = input.purpose == Purpose::Publish && input.message.reply.is_empty();
-                has_equals |= is_plain && *count > 0;
-                *count += 1;
+            let may_have_copy = !own.is_empty()
+                && (overlap_start <= input.arrived_at || input.purpose == Purpose::Api);
+            if input.purpose == Purpose::Tally {
+                if may_have_copy {
+                    arrivals.entry(input.id).or_default().tallied += 1;
+                }
+                continue;
+            } else if may_have_copy {
+                let digest = digest(input.purpose, input.message);
+                arrivals.entry(digest).or_default().relayed += 1;
             }
             input.id = ids.get(&input.id).map_or(0, |it| *it);
             self.add_relayed(input);
         }
-        if has_equals {
-            log::warn!(
-                "{} may have missed messages in a handover, because they are equal and have no reply subject",
-                self.contents.name()
-            );
-        }
-        let mut is_copy = |purpose, message: Message| {
-            let count = copies.get_mut(&digest(purpose, message));
-            count.filter(|it| **it > 0).map(|it| *it -= 1).is_some()
-        };
-        for item in own.drain() {
-            match item {
-                // A get goes to only one member of its queue group.
-                Item::Message(to, it)
-                    if to.purpose != Purpose::DirectGet && is_copy(to.purpose, it) => {}
-                Item::Message(address, message) => self.mailbox.push_message(address, message),
-                Item::Command(command) => match &*command {
-                    Command::Api(it, _) if is_copy(Purpose::Api, it.message("", &mut vec![])) => {}
-                    _ => self.mailbox.push(*command),
-                },
+        self.add_own(own, arrivals);
+        Some(())
+    }
+
+    /// Puts the own input behind the relayed one, without its second copies.
+    fn add_own(&self, own: Vec<(Option<u64>, Item)>, mut arrivals: BTreeMap<u64, Arrivals>) {
+        let is_tally =
+            |item: &Item| matches!(item, Item::Message(to, _) if to.purpose == Purpose::Tally);
+        for (digest, item) in &own {
+            match digest.and_then(|it| arrivals.get_mut(&it)) {
+                Some(counts) if is_tally(item) => counts.tallied += 1,
+                Some(counts) => counts.own += 1,
+                None => {}
             }
         }
-        Some(())
+        for (digest, item) in own.into_iter().filter(|it| !is_tally(&it.1)) {
+            let counts = digest.and_then(|it| arrivals.get_mut(&it));
+            match item {
+                _ if counts.is_some_and(Arrivals::take_copy) => {}
+                Item::Message(address, message) => self.mailbox.push_message(address, message),
+                Item::Command(command) => self.mailbox.push(*command),
+            }
+        }
     }
 
     fn add_relayed(&self, input: Input) {

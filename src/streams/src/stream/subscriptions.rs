@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use gnatsd_core::link::members::TALLY_GROUP;
+
 use crate::api::{Storage, StreamConfig, subjects};
 use crate::commit::Gate;
 use crate::interface::LinkId;
@@ -22,6 +24,8 @@ pub(super) struct Subscriptions {
     is_open: bool,
     /// The result of [`answers_for_origin`] at the last update.
     has_origin: bool,
+    /// Whether the subjects are also subscribed in the [`TALLY_GROUP`].
+    pub(super) has_tally: bool,
 }
 
 /// Returns whether a stream is a mirror that must now answer the direct gets of its origin. It
@@ -33,7 +37,12 @@ pub(super) fn answers_for_origin(config: &StreamConfig, account: &Account) -> bo
 }
 
 /// Returns the subscriptions that a configuration needs.
-fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSet<Key> {
+fn wanted(
+    config: &StreamConfig,
+    account: &Account,
+    is_replica: bool,
+    has_tally: bool,
+) -> BTreeSet<Key> {
     let Some(links) = account.links() else {
         return BTreeSet::new();
     };
@@ -42,6 +51,9 @@ fn wanted(config: &StreamConfig, account: &Account, is_replica: bool) -> BTreeSe
         _ => links.files,
     };
     let mut wanted = BTreeSet::from_iter(config.subjects.iter().map(|it| (link, it.clone(), "")));
+    if has_tally {
+        wanted.extend((config.subjects.iter()).map(|it| (link, it.clone(), TALLY_GROUP)));
+    }
     if account.is_offline(&config.name) {
         // It would take gets from the other members of the queue group.
         return wanted;
@@ -83,10 +95,11 @@ impl Subscriptions {
         gate: &mut Gate,
     ) {
         self.is_open = config.is_some();
+        self.has_tally &= self.is_open;
         self.has_origin = config.is_some_and(|it| answers_for_origin(it, account));
         let links = account.services().links();
         let mut wanted = config
-            .map(|it| wanted(it, account, gate.has_rounds()))
+            .map(|it| wanted(it, account, gate.has_rounds(), self.has_tally))
             .unwrap_or_default();
         let mut changed = BTreeSet::new();
         for ((link, ..), address) in self.all.extract_if(.., |key, _| !wanted.remove(key)) {
@@ -96,10 +109,10 @@ impl Subscriptions {
             changed.insert(link);
         }
         for (link, subject, queue) in wanted {
-            let purpose = if queue.is_empty() {
-                Purpose::Publish
-            } else {
-                Purpose::DirectGet
+            let purpose = match queue {
+                "" => Purpose::Publish,
+                TALLY_GROUP => Purpose::Tally,
+                _ => Purpose::DirectGet,
             };
             let address = Address {
                 purpose,

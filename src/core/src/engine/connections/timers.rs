@@ -122,7 +122,7 @@ impl Connections {
         }
     }
 
-    /// Sends a PING, and returns its number on a route. Routes must get all their PINGs this way.
+    /// Sends a PING, and returns its number on a server. Routes and leaves must get all PINGs so.
     pub(crate) fn send_ping(&mut self, cx: &mut Context, key: ConnKey) -> u64 {
         self.send(cx, key, encode::PING);
         self.wires.get_mut(key).map_or(0, |wire| {

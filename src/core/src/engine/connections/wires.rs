@@ -132,10 +132,12 @@ pub(crate) struct Wire {
     pub(crate) is_plain: bool,
     /// Largest body that was sent in bytes, or 0 if none was larger than a line may be.
     pub(crate) largest_body: Cell<usize>,
-    /// Number of PINGs that a route has been sent.
+    /// Number of PINGs that a route or a leaf connection has been sent.
     pub(crate) pings: u64,
     /// Number of these that it has answered.
     pub(crate) pongs: u64,
+    /// Number of the last PING that a hub has not answered in the time of its fence.
+    pub(crate) overdue_ping: u64,
     /// Reply subjects that the other cluster, or the gateways of a hub, have wrapped.
     pub(crate) wrapped: WrappedReplies,
 }
@@ -189,6 +191,7 @@ impl Wire {
             unconfirmed: None,
             pings: 0,
             pongs: 0,
+            overdue_ping: 0,
             held_for: None,
             due_input: (Time::ZERO, 0),
             unacknowledged_bytes: 0,
@@ -267,6 +270,16 @@ impl Wires {
     #[inline]
     pub(crate) fn has_remotes(&self) -> bool {
         self.remotes > 0
+    }
+
+    /// Returns the hubs that have no overdue PING.
+    ///
+    /// # Cost
+    /// Linear in the number of connections of this shard.
+    pub(crate) fn punctual_hubs(&self) -> impl Iterator<Item = ConnKey> {
+        let is_punctual = |it: &Wire| it.side == Side::Hub && it.overdue_ping <= it.pongs;
+        let wires = (0..).map(ConnKey).zip(&self.by_key);
+        wires.filter_map(move |(key, it)| it.as_ref().is_some_and(is_punctual).then_some(key))
     }
 
     pub(crate) fn holding_gateways(&self) -> &[ConnKey] {

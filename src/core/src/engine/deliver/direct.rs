@@ -85,6 +85,7 @@ fn is_only_sent(message: &Envelope<'_>, shards: ShardSet) -> bool {
         is_special,
         permit,
         wants_no_responders,
+        is_from_stream,
         // The records in the lanes carry these.
         account: _,
         origin: _,
@@ -93,7 +94,6 @@ fn is_only_sent(message: &Envelope<'_>, shards: ShardSet) -> bool {
         body_len: _,
         headers_len: _,
         shared_body: _,
-        is_from_stream: _,
         is_imported: _,
         groups: _,
         is_no_echo: _,
@@ -105,7 +105,7 @@ fn is_only_sent(message: &Envelope<'_>, shards: ShardSet) -> bool {
     to_plain
         && !is_special
         && permit != Permit::Unchecked
-        && (!wants_no_responders || shards.iter().count() == 1)
+        && (!(wants_no_responders | is_from_stream) || shards.iter().count() == 1)
 }
 
 /// Fast path for a message and its [series](Feed) that have exactly one receiver. It ends at the
@@ -302,8 +302,7 @@ pub(super) fn send_to_shards_only<'a, F: Feed<'a>>(
         Receivers::Shards(_) | Receivers::Pattern(..) => true,
     };
     let is_simple = F::REACH != Reach::ThisShard && is_elsewhere && is_only_sent(message, shards);
-    // A job that reaches nobody must be reported.
-    if !is_simple || message.is_from_stream && shards.is_empty() {
+    if !is_simple {
         return false;
     }
     if let Receivers::Pattern(shard, label) = receivers {

@@ -393,7 +393,7 @@ fn spread_with_choices(
     let has_groups =
         !set.groups.is_empty() && (reach == Reach::AllShards || !message.groups.is_empty());
     let needs_id = has_groups && set.may_deliver_twice()
-        || message.wants_no_responders && copies > 1
+        || (message.wants_no_responders | message.is_from_stream) && copies > 1
         || has_groups && reach == Reach::AllShards && matters_on_return(fanout, peers, message);
     if needs_id && message.request.is_none() {
         message.request = fanout.scratch.requests.next_id(copies);

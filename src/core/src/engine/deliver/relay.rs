@@ -3,11 +3,13 @@
 use super::{Deliveries, Feed, Outcome, Passage, Reach};
 use crate::accounts::AccountId;
 use crate::engine::Edge;
+use crate::engine::connections::Side;
 use crate::engine::context::Context;
 use crate::engine::parts::{Parts, send_batches};
 use crate::engine::peers::{Detour, Envelope, GroupList, Groups, RequestId, TraceId};
 use crate::engine::refs::{ConnRef, Origin, Source};
 use crate::interest::{MatchRef, Receivers};
+use crate::link::members::TALLY_GROUP;
 use crate::meter::{CHOICE_WORK, Meter};
 use crate::proto::encode::push_decimal;
 use crate::proto::route::{Recipients, RoutedMessage, split_stream_reply};
@@ -31,6 +33,8 @@ pub(crate) struct Relayed<'a> {
     /// Whether the sender could not name the queue groups, because the subject was mapped or
     /// unwrapped here.
     pub(crate) is_for_all_groups: bool,
+    /// Whether the message comes from a leaf connection or a gateway.
+    pub(crate) is_from_outside: bool,
     /// The oldest fence for which the route of the message is late.
     pub(crate) late_fence: Option<u32>,
     /// Shard that waits for the message because of an imported request. Its lane has room.
@@ -122,18 +126,7 @@ impl Relay {
                 false => parts.peers.push_detour(&mut parts.cx, shard, detour, &copy),
             }
         }
-        if let Some(via) = routed.via {
-            message.request = RequestId::of_server(via.request);
-            deliveries.scratch.passing.restore(&mut message, via);
-        }
-        // A message that a queue group has passed on has no other copy, and needs its publisher.
-        if let Some(fence) = relayed.late_fence.filter(|_| message.forwarded.is_none()) {
-            message.mark_late(fence);
-            parts.connections.wires_mut().late_route = Some(conn.key());
-        }
-        if let Some(trace) = relayed.trace {
-            deliveries.traces().add_delivery(trace, &mut message);
-        }
+        add_history(deliveries, parts, &relayed, &mut message);
         let mut passage = relayed.passage;
         passage.origin = routed.origin;
         let mut feed = FromServer { conn, passage };
@@ -145,6 +138,34 @@ impl Relay {
             self.tail = Vec::new();
         }
         outcome
+    }
+}
+
+/// Notes in a message what is known of its further copies, and of its way so far.
+#[inline(always)]
+fn add_history(
+    deliveries: &mut Deliveries,
+    parts: &mut Parts,
+    relayed: &Relayed<'_>,
+    message: &mut Envelope<'_>,
+) {
+    let (conn, routed) = (relayed.conn, relayed.routed);
+    if let Some(via) = routed.via {
+        message.request = RequestId::of_server(via.request);
+        deliveries.scratch.passing.restore(message, via);
+    }
+    // Nobody says whether a delivery has further copies outside of this cluster.
+    if message.is_from_stream && (relayed.is_from_outside || !routed.origin.is_empty()) {
+        let requests = &mut deliveries.scratch.requests;
+        message.request = message.request.or_else(|| requests.next_id(0));
+    }
+    // A message that a queue group has passed on has no other copy, and needs its publisher.
+    if let Some(fence) = relayed.late_fence.filter(|_| message.forwarded.is_none()) {
+        message.mark_late(fence);
+        parts.connections.wires_mut().late_route = Some(conn.key());
+    }
+    if let Some(trace) = relayed.trace {
+        deliveries.traces().add_delivery(trace, message);
     }
 }
 
@@ -224,5 +245,23 @@ fn find_groups(
             }
         }
     }
+    if relayed.is_from_outside && !is_passed_on {
+        add_tally(parts, found, relayed.conn, groups);
+    }
     Some(!is_passed_on)
+}
+
+/// Adds the [`TALLY_GROUP`] to the groups of a message that enters the cluster. Its sender learns
+/// too late of that group.
+#[inline(always)]
+fn add_tally(parts: &mut Parts, found: MatchRef, sender: ConnRef, groups: &mut GroupList) {
+    let (set, _) = parts.interest.matched(found);
+    // A hub sends a copy to each member, and fences wait for it.
+    if !set.groups.is_empty()
+        && let Some(tally) = set.group_named(TALLY_GROUP.as_bytes())
+        && (parts.connections.wires().get(sender.key())).is_some_and(|it| it.side != Side::Hub)
+    {
+        groups.push(tally.name_hash);
+        groups.dedup();
+    }
 }

@@ -96,6 +96,7 @@ impl Gateways {
             key,
             account,
             is_counted: !self.names.is_system(account),
+            is_from_outside: true,
             late_fence: None,
             passage: Passage::NONE,
         })

@@ -423,6 +423,7 @@ impl<'a> Arrival<'a> {
         );
         parts.cx.charge_interest(&mut parts.interest);
         let relayed = Relayed {
+            is_from_outside: true,
             late_fence: None,
             conn,
             account,

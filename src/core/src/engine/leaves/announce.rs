@@ -15,7 +15,6 @@ use crate::engine::servers::{ANNOUNCED_AHEAD_BYTES, has_little_pending, has_room
 use crate::interest::{ConnKey, Holder, Offer, OfferKey};
 use crate::leaf::{ALL_OF_API, Border, may_be_reply, stays_local};
 use crate::meter::RECEIVER_WORK;
-use crate::proto::encode;
 use crate::proto::leaf::write_interest;
 use crate::rng::Rng;
 use crate::subject::{LOOP_PREFIX, is_loop_subject, is_service_reply};
@@ -236,16 +235,14 @@ impl Announcer {
             work += RECEIVER_WORK + offer.key.len();
             work >= bytes_max
         });
-        match stop {
-            Some(offer) => self.behind.push_back((key, offer.key.into())),
-            None if parts.connections[key].ping.start_measurement(parts.cx.now) => {
-                lines.extend_from_slice(encode::PING)
-            }
-            None => {}
-        }
+        let is_complete = stop.is_none();
+        self.behind.extend(stop.map(|it| (key, it.key.into())));
         parts.cx.quota.charge(work);
         if !lines.is_empty() {
             parts.connections.send(&mut parts.cx, key, &lines);
+        }
+        if is_complete && parts.connections[key].ping.start_measurement(parts.cx.now) {
+            parts.connections.send_ping(&mut parts.cx, key);
         }
     }
 }

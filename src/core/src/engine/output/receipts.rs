@@ -85,17 +85,24 @@ pub(crate) fn mark_writes(parts: &mut Parts) {
 fn mark_if_due(cx: &mut Context, connections: &mut Connections, key: ConnKey) {
     let connection = &connections[key];
     let sent = position(connection.traffic.out_msgs, connection.traffic.out_bytes);
-    let is_measuring = connection.ping.is_measuring();
     if let Some(wire) = connections.wires_mut().get_mut(key)
         && wire.marks.last + MARK_BYTES <= sent
     {
         wire.marks.last = sent;
+        send_mark(cx, connections, key);
+    }
+}
+
+/// Sends a PING that does not measure the round-trip time, and returns its number.
+pub(crate) fn send_mark(cx: &mut Context, connections: &mut Connections, key: ConnKey) -> u64 {
+    let is_measuring = connections[key].ping.is_measuring();
+    if let Some(wire) = connections.wires_mut().get_mut(key) {
         match is_measuring {
             true => wire.marks.behind += 1,
             false => wire.marks.ahead += 1,
         }
-        connections.send(cx, key, encode::PING);
     }
+    connections.send_ping(cx, key)
 }
 
 /// Counts a PONG, and returns whether it answers a [mark](mark_backlog).
@@ -103,6 +110,7 @@ pub(crate) fn take_mark(parts: &mut Parts, key: ConnKey) -> bool {
     let Some(wire) = parts.connections.wires_mut().get_mut(key) else {
         return false;
     };
+    wire.pongs = wire.pings.min(wire.pongs + 1);
     let left = wire.marks.ahead.checked_sub(1);
     wire.marks.ahead = left.unwrap_or_else(|| mem::take(&mut wire.marks.behind));
     left.is_some()

@@ -2,11 +2,12 @@
 //!
 //! A request is usually delivered at once. But its delivery can take several steps, it can go to
 //! several shards, and it can be forwarded for a queue group, also to other servers. Its copies
-//! then carry a [`RequestId`], for three rules:
+//! then carry a [`RequestId`], for four rules:
 //!
 //! - A connection gets one reply permit for the request, however many copies it receives.
 //! - The publisher gets the status 503 when each shard has reported that nobody received its copy.
 //! - A message that another server passes back still follows the options of its publisher.
+//! - The delivery of a consumer is not reported as lost if another copy may have arrived.
 //!
 //! No shard knows when the last copy has arrived, so only recent requests are remembered. A
 //! forgotten request can grant a second permit for its reply subject, or miss its status.

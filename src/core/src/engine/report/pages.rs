@@ -294,7 +294,7 @@ impl Engine {
             found.push(snapshot(connection, interest, 0));
             if !connection.peer.is_route() && needs_rtt_ping(connection, now) {
                 connections[key].ping.handle_probe(now);
-                connections.send(cx, key, encode::PING);
+                connections.send_ping(cx, key);
             }
         }
         found

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::Routes;
+use super::hub_pings::HubPings;
 use super::session::Stage;
 use crate::engine::parts::Parts;
 use crate::interest::ConnKey;
@@ -34,15 +35,24 @@ struct Fence {
     /// The routes that have not answered, with the number of their PING once that is sent. `None`
     /// until the fence begins.
     awaited: Option<Vec<(ConnKey, Option<u64>)>>,
+    hubs: Option<HubPings>,
 }
 
 impl Fences {
-    pub(super) fn add(&mut self, number: u64, marks_late_messages: bool, now: Time) {
+    pub(super) fn add(
+        &mut self,
+        number: u64,
+        marks_late_messages: bool,
+        awaits_hubs: bool,
+        now: Time,
+    ) {
+        let hubs = awaits_hubs.then(HubPings::default);
         let mark = marks_late_messages.then_some(number);
         match self.0.back_mut().filter(|it| it.awaited.is_none()) {
             Some(last) => {
                 last.number = number;
                 last.mark = last.mark.or(mark);
+                last.hubs = last.hubs.take().or(hubs);
             }
             None => self.0.push_back(Fence {
                 number,
@@ -50,6 +60,7 @@ impl Fences {
                 has_late_route: false,
                 until: now + WAIT_MAX,
                 awaited: None,
+                hubs,
             }),
         }
     }
@@ -89,7 +100,12 @@ impl Routes {
                 routes.map(|(&key, _)| (ConnKey(key), None)).collect()
             });
             awaited.retain_mut(|(key, ping)| self.awaits(parts, fence, *key, ping));
-            if awaited.is_empty() && at == 0 {
+            // The hubs come second, because leaves announce their interest later in a turn.
+            let until = fence.until;
+            if awaited.is_empty()
+                && (fence.hubs.as_mut()).is_none_or(|it| it.have_ended(parts, until))
+                && at == 0
+            {
                 self.events.push(RouteEvent::Fenced {
                     number: fence.number,
                     has_late_route: fence.has_late_route,

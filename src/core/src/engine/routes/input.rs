@@ -76,6 +76,7 @@ impl Routes {
             key,
             account,
             is_counted: !self.names.is_system(account),
+            is_from_outside: false,
             late_fence,
             passage: Passage::NONE,
         }

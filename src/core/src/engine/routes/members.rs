@@ -74,10 +74,12 @@ impl Routes {
                 RouteCommand::Fence {
                     number,
                     marks_late_messages,
+                    awaits_hubs,
                 },
                 Some(_),
             ) => {
-                self.fences.add(number, marks_late_messages, now);
+                self.fences
+                    .add(number, marks_late_messages, awaits_hubs, now);
             }
             (RouteCommand::Fence { number, .. }, None) => self.events.push(RouteEvent::Fenced {
                 number,

@@ -28,6 +28,7 @@ mod channels;
 mod dials;
 mod fences;
 mod gateways;
+mod hub_pings;
 mod input;
 mod late_marks;
 mod members;

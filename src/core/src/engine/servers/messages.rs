@@ -27,6 +27,8 @@ pub(crate) struct Sender<'a> {
     pub(crate) account: AccountId,
     /// Whether the counters include the message.
     pub(crate) is_counted: bool,
+    /// Whether the connection is a gateway.
+    pub(crate) is_from_outside: bool,
     /// The oldest fence for which the route of the message is late.
     pub(crate) late_fence: Option<u32>,
     pub(crate) passage: Passage<'a>,
@@ -74,6 +76,7 @@ pub(crate) fn deliver_message(
         is_imported,
         is_for_all_groups: sender.passage.is_unwrapped,
         passage: sender.passage,
+        is_from_outside: sender.is_from_outside,
         late_fence: sender.late_fence,
         requester,
         trace: None,

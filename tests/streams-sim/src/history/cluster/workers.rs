@@ -187,8 +187,10 @@ impl Publisher {
             self.messages
                 .extend([fast_reply.clone(), atomic_reply.clone()]);
         }
+        let equal = Message::new("w.a", "+1");
         for (message, reply) in [
             (&message, ""),
+            (&equal, ""),
             (&message, &reply),
             (&message, &fast_reply),
             (&atomic, &atomic_reply),

@@ -1,5 +1,10 @@
 //! The messages, pulls and gets of clients across a change of the leader, on members with routes.
 
+use std::sync::Arc;
+
+use gnatsd_core::accounts::{AccountSpec, Accounts, AccountsSpec, Narrowing};
+use gnatsd_core::permissions::{Permissions, Rules};
+
 use super::*;
 use crate::members::{Connection, Members, hosts};
 
@@ -97,6 +102,37 @@ fn pull_goes_on_after_a_handover_until_it_expires() {
         let end = members.calls[number].answers.last().unwrap();
         assert_eq!(end.status(), ASK_AGAIN);
     });
+}
+
+#[test]
+fn pull_ends_if_its_user_loses_the_right_at_any_step_of_a_handover() {
+    let spec = AccountsSpec::of([AccountSpec::named("A")]);
+    let accounts = Accounts::compile(spec, &Accounts::with_seed(1)).unwrap();
+    let mut rules = Rules::default();
+    rules.publish.allow = Some(Vec::new());
+    let nothing = Arc::new(Permissions::new(rules));
+    for turns in (0..600).step_by(60) {
+        with_members(|members, _, follower| {
+            let waiting = pull(members, follower);
+            step_down(members, follower);
+            members.run_turns(turns, 5 * MILLISECOND);
+            for machine in &mut members.machines {
+                let changes =
+                    Narrowing::all(&accounts, accounts.named(b"A").unwrap(), None, &nothing);
+                machine.push(Input::Narrowed(changes));
+            }
+            members.advance(2 * SECOND);
+            assert_eq!(
+                call(members, follower, Message::new("s.a", "job"))["seq"],
+                1
+            );
+            members.advance(SECOND);
+            // Each of both leaders may end the pull.
+            let mut answers = texts(&members.calls[waiting].answers);
+            answers.dedup();
+            assert_eq!(answers, [ASK_AGAIN], "{turns} turns");
+        });
+    }
 }
 
 #[test]

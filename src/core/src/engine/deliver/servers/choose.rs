@@ -3,7 +3,7 @@
 //! | message of | routes | accepted leaves | hubs | other clusters |
 //! | --- | --- | --- | --- | --- |
 //! | a client, or an accepted leaf | yes | yes | yes | yes |
-//! | a hub | no: each member gets its own copy | yes | yes | no |
+//! | a hub | only if passed on: each member gets its own copy | yes | yes | no |
 //! | a route | only if [passed on](super::passing) | yes | only replies of imports | no |
 //! | another cluster | yes | yes | only replies of imports | no |
 //!
@@ -51,7 +51,7 @@ impl Ways<'_> {
     };
 
     fn is_from_hub(&self) -> bool {
-        self.sender.is_some() && !self.to_routes
+        self.sender.is_some() && !self.to_gateways
     }
 
     /// Returns the wire of `target` if the message may go there.
@@ -118,7 +118,7 @@ impl<'a> Fanout<'a> {
             }
             Some(wire) if wire.side.is_leaf() => {
                 let ways = Ways {
-                    to_routes: wire.side == Side::Leaf,
+                    to_routes: wire.side == Side::Leaf || is_forwarded,
                     to_gateways: wire.side == Side::Leaf,
                     sender: Some(key),
                     is_imported: message.is_imported,

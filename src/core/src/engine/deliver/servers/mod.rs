@@ -125,9 +125,13 @@ impl Fanout<'_> {
                 self.send_to_one(only, message);
                 return true;
             }
+            let mut message = *message;
+            if message.is_from_stream && message.request.is_none() && chosen.receivers.len() > 1 {
+                message.request = self.scratch.requests.next_id(0);
+            }
             // All servers get new options at once, so a reload holds no delivery here.
             self.stop_at = self.cx.quota.delivery_work();
-            return self.continue_to_servers(message, None);
+            return self.continue_to_servers(&message, None);
         };
         let mut chosen = mem::take(&mut self.scratch.servers);
         for receivers in chosen

@@ -76,6 +76,16 @@ fn nothing_passes_between_a_hub_and_a_route() {
 }
 
 #[test]
+fn message_of_a_hub_is_passed_on_to_a_member_of_its_queue_group_alone() {
+    let mut server = Server::with(in_cluster(config()), [remote()]);
+    let route = route(&mut server, r#""via":true"#, "RS+ $G a\r\nRS+ $G a q 1\r\n");
+    server.hub("", "LMSG a | q 0\r\n\r\n");
+    let lines = server.lines(route);
+    let is_passed_on = |it: &str| it.starts_with("VIA ") && it.ends_with(" 10 RMSG $G a | q 0");
+    assert!(lines.len() == 1 && is_passed_on(&lines[0]), "{lines:?}");
+}
+
+#[test]
 fn clients_of_the_cluster_share_a_queue_group_before_any_leaf() {
     let mut server = Server::with(in_cluster(config()), []);
     let near = route(&mut server, NEW, "RS+ $G a q 1\r\n");

@@ -81,6 +81,7 @@ fn fence(c: &mut Cluster, number: u64) {
         RouteCommand::Fence {
             number,
             marks_late_messages: true,
+            awaits_hubs: false,
         },
     );
     c.run();
