@@ -233,6 +233,10 @@ pub(crate) struct Wires {
     system: Option<AccountId>,
     /// The route that has brought the last late message, whose origin does not name it.
     pub(crate) late_route: Option<ConnKey>,
+    /// Number of the roll call after which all shards know the latest tally.
+    pub(crate) tally_roll_call: u64,
+    /// Numbers of the PINGs of servers that wait for such a roll call.
+    pub(crate) owed_pongs: BTreeMap<(u64, ConnRef), usize>,
 }
 
 impl Wires {

@@ -14,6 +14,7 @@ use crate::engine::refs::Source;
 use crate::engine::routes::Routes;
 use crate::engine::schedule::policy::{BATCHES_PER_TURN, QUIET_BYTES_MAX};
 use crate::engine::schedule::{Class, Mode, Share};
+use crate::engine::servers::send_owed_pongs;
 use crate::engine::{Edge, Engine, Lane, Mutant, TurnPart};
 use crate::interest::{ConnKey, PRELOADED_SUBJECTS};
 use crate::proto::{Op, Run};
@@ -403,6 +404,9 @@ fn handle_notice(parts: &mut Parts, from: u16, notice: Notice) {
         Notice::Congestion(changes) => peers.set_congestion(from, changes),
         Notice::Round(report) => peers.record_report(from, report),
         Notice::RollCall(number) => peers.answer_roll_call(from, number),
-        Notice::Present(number) => peers.record_presence(from, number),
+        Notice::Present(number) => {
+            peers.record_presence(from, number);
+            send_owed_pongs(parts);
+        }
     }
 }

@@ -10,13 +10,13 @@ use crate::client::CloseReason;
 use crate::engine::output::{note_receipt, take_mark};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
-use crate::engine::servers::{Wanted, end, log, set_weight, shown};
+use crate::engine::servers::{Wanted, answer_ping, end, log, set_weight, shown};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, server_sid};
 use crate::leaf::{ALL_OF_API, Border, is_exempt_in_go, stays_local};
+use crate::proto::ProtocolError;
 use crate::proto::leaf::HubInfo;
 use crate::proto::route::RouteOp;
-use crate::proto::{ProtocolError, encode};
 use crate::quote::Quoted;
 use crate::subject::{is_loop_subject, is_valid_literal};
 
@@ -57,7 +57,7 @@ impl Leaves {
                     Err(error) => parts.connections.refuse_json(&mut parts.cx, key, &error),
                 }
             }
-            (RouteOp::Ping, _) => parts.connections.send(&mut parts.cx, key, encode::PONG),
+            (RouteOp::Ping, _) => answer_ping(parts, key),
             (RouteOp::Pong, _) if take_mark(parts, key) => note_receipt(parts, key),
             (RouteOp::Pong, _) => {
                 let ping = &mut parts.connections[key].ping;

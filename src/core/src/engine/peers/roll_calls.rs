@@ -1,4 +1,4 @@
-//! A *roll call* tells the shard of the links that all others have ended their present turns.
+//! A *roll call* tells a shard that all others have ended their present turns.
 //!
 //! A shard can be suspended between the match of a message and the sending of its batch. No PING
 //! waits for that, because nobody has confirmed the message. The handover of a stream must wait, or

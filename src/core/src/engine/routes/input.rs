@@ -10,8 +10,8 @@ use crate::engine::output::{note_receipt, note_slow_subject, resume_publishers};
 use crate::engine::parts::Parts;
 use crate::engine::peers::FullLane;
 use crate::engine::servers::{
-    LIMITS_BEFORE_LOGIN, Learner, Sender, Wanted, add_interest, deliver_message, has_line_break,
-    has_wrapping, ignore_message, remove_interest, route_limits, trace,
+    LIMITS_BEFORE_LOGIN, Learner, Sender, Wanted, add_interest, answer_ping, deliver_message,
+    has_line_break, has_wrapping, ignore_message, remove_interest, route_limits, trace,
 };
 use crate::engine::{Edge, Level};
 use crate::interest::ConnKey;
@@ -19,7 +19,7 @@ use crate::proto::route::{
     GLOBAL_ACCOUNT, ParsedRoute, Recipients, RouteOp, RoutedMessage, parse_pinned, parse_route,
     parse_routed,
 };
-use crate::proto::{ParseError, ProtocolError, encode};
+use crate::proto::{ParseError, ProtocolError};
 
 impl Routes {
     /// Delivers the canonical messages at the start of the input of a route, until one has a
@@ -172,7 +172,7 @@ impl Routes {
                     &connections[key].peer,
                     format_args!("->> [PING]"),
                 );
-                connections.send(cx, key, encode::PONG);
+                answer_ping(parts, key);
             }
             RouteOp::Pong => self.handle_pong(parts, key),
             RouteOp::Error(text) => self.handle_error(parts, key, text),

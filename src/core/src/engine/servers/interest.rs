@@ -1,12 +1,14 @@
 //! Stores the interest of other servers as subscriptions of their connections.
 
 use super::names::Names;
+use super::pongs::note_tally;
 use crate::accounts::AccountId;
 use crate::engine::parts::Parts;
 use crate::engine::peers::{FullLane, Needs};
 use crate::engine::schedule::prices::{QUOTED_BYTE_WORK, SUBSCRIPTION_WORK};
 use crate::engine::{Edge, Level};
 use crate::interest::{ConnKey, Inserted, is_behind_leaf, origin_in, server_sid};
+use crate::link::members::TALLY_GROUP;
 use crate::proto::route::IMPORTERS_ORIGIN;
 use crate::quote::Quoted;
 
@@ -77,6 +79,9 @@ pub(crate) fn add_interest(
             cx.log.add(Level::Warn, &connection.peer, text);
             cx.quota.charge(subject.len() * QUOTED_BYTE_WORK);
         }
+    }
+    if queue == Some(TALLY_GROUP.as_bytes()) {
+        note_tally(parts);
     }
     Ok(())
 }

@@ -8,10 +8,12 @@
 //! | `replies.rs` | the interest of this server in the replies to imported requests |
 //! | `wrappings.rs` | lets replies leave before the interest in them has arrived |
 //! | `messages.rs` | hands the messages of other servers to the delivery pipeline |
+//! | `pongs.rs` | answers their PINGs |
 
 mod interest;
 mod messages;
 mod names;
+mod pongs;
 mod replies;
 mod unknown;
 mod wrappings;
@@ -31,6 +33,7 @@ pub(crate) use interest::{
 };
 pub(crate) use messages::{Sender, deliver_message, has_line_break, has_wrapping, ignore_message};
 pub(crate) use names::Names;
+pub(crate) use pongs::{answer_ping, send_owed_pongs};
 pub(crate) use replies::{Replies, all_ids};
 pub(crate) use unknown::{Learner, UnknownAccounts, recall_interest};
 pub(crate) use wrappings::{forget_old_wrappings, remember_wrapping, takes_wrapping};

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::engine::ClusterConfig;
+use crate::link::members::TALLY_GROUP;
 
 /// Fields in the INFO of a member that tells the origins of leaves apart.
 pub(super) const NEW: &str = r#""lnoc":true,"lnocu":true,"ln":true"#;
@@ -83,6 +84,30 @@ fn message_of_a_hub_is_passed_on_to_a_member_of_its_queue_group_alone() {
     let lines = server.lines(route);
     let is_passed_on = |it: &str| it.starts_with("VIA ") && it.ends_with(" 10 RMSG $G a | q 0");
     assert!(lines.len() == 1 && is_passed_on(&lines[0]), "{lines:?}");
+}
+
+#[test]
+fn pong_after_a_new_tally_waits_for_all_shards() {
+    let mut server = Server::with(in_cluster(config()), []);
+    let route = route(&mut server, NEW, "");
+    server.0.received(route);
+    let input = format!("RS+ $G a {TALLY_GROUP} 1\r\nPING\r\nPING\r\n");
+    server.shard().send(route.1, input);
+    assert_eq!(server.shard().received(route.1), "");
+    server.send(route, "PING\r\n");
+    assert_eq!(server.0.received(route), "PONG\r\n".repeat(3));
+}
+
+#[test]
+fn message_of_a_leaf_reaches_a_tally_that_it_does_not_name() {
+    let mut server = Server::with(in_cluster(config()), [remote()]);
+    let route = route(&mut server, NEW, &format!("RS+ $G a {TALLY_GROUP} 1\r\n"));
+    server.hub("", "LMSG a 0\r\n\r\n");
+    server.leaf("L", "", "LMSG a 0\r\n\r\n");
+    assert_eq!(
+        server.lines(route),
+        [format!("RMSG $G a | {TALLY_GROUP} 0")]
+    );
 }
 
 #[test]
