@@ -255,10 +255,12 @@ impl Node {
     fn trim(&mut self) {
         let limit = self.runtime.scaled(CACHED_BYTES_MAX) as u64;
         let checkpoint = self.writes.checkpoint();
-        let matched = self.members.0.iter().map(|it| self.matched(it.replica));
-        let unneeded = matched
-            .filter(|it| self.is_leader() && *it >= self.entries().start().index)
-            .fold(checkpoint, u64::min);
+        let start = self.entries().start().index;
+        // One that has not answered a new leader may need all. The old leader may be about to stop.
+        let unneeded = (self.raft().prs().iter())
+            .filter(|(_, it)| self.is_leader() && it.next_idx > start)
+            .filter(|(_, it)| it.matched == 0 || it.matched >= start)
+            .fold(checkpoint, |least, (_, it)| least.min(it.matched));
         self.raw.mut_store().trim(unneeded, limit / 2);
         self.raw.mut_store().trim(checkpoint, limit - limit / 8);
         self.unsaved.set(self.unsaved_bytes());
