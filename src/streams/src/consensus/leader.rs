@@ -19,11 +19,13 @@ struct StepTimes {
 }
 
 impl StepTimes {
-    /// The input that waits for a step is lost at its end, so only an ill leader hurries.
+    /// The input that waits for a step is lost at its end, so a leader hurries only if its clients
+    /// would give up anyway. On a slow disk, each of the last two rounds can take several syncs.
     fn of(facts: &Facts) -> Self {
         let seconds = match facts.health.own().ailment() {
             None | Some(Ailment::Full | Ailment::Clock) => [5, 2],
-            Some(Ailment::Slow) => [3, 1],
+            Some(Ailment::Slow) if facts.health.own().has_long_stalls() => [3, 1],
+            Some(Ailment::Slow) => [15, 2],
             Some(_) => [1, 1],
         };
         Self {
