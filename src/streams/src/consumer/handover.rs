@@ -24,7 +24,7 @@ impl Consumer {
             self.acks.postpone(lost.stream_seq, due);
         }
         if let Mode::Pull(pulls) = &mut self.mode {
-            pulls.inboxes_mut().note_lost(inbox, context);
+            pulls.note_lost(inbox, context);
         }
     }
 

@@ -160,6 +160,19 @@ impl Pulls {
         &mut self.inboxes
     }
 
+    /// Notes that a delivery has found no subscriber. Its request ends, because the client would
+    /// wait for one more message than the request still brings.
+    pub(super) fn note_lost(&mut self, inbox: &[u8], context: &Context) {
+        self.waiting.retain_mut(|pull| {
+            let ends = *pull.reply == *inbox;
+            if ends {
+                self.inboxes.check(pull.take_inbox(context.now()), context);
+            }
+            !ends
+        });
+        self.inboxes.note_lost(inbox, context);
+    }
+
     /// Returns the subjects whose clients may wait for this consumer, each with a credit that lets
     /// it pull again.
     pub(super) fn credits(&self, now: Nanos) -> BTreeMap<&[u8], Credit> {

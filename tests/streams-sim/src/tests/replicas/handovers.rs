@@ -378,6 +378,22 @@ fn subscriber_beside_a_worker_repeats_no_job_when_it_leaves() {
 }
 
 #[test]
+fn pull_ends_if_one_of_its_deliveries_is_lost() {
+    with_members(|members, _, follower| {
+        let number = pull(members, follower);
+        call(members, follower, Message::new("s.a", "job"));
+        members.advance(SECOND);
+        let job = members.calls[number].answers[0].reply.clone();
+        members.ask(
+            follower,
+            Message::new(&job, format!("-LOST _INBOX.{number}")),
+        );
+        members.advance(SECOND);
+        assert_eq!(texts(&members.calls[number].answers), ["job", ASK_AGAIN]);
+    });
+}
+
+#[test]
 fn stop_of_all_members_waits_for_no_successor() {
     for turns in [0, 30, 100] {
         with_members(|members, leader, _| {
