@@ -202,7 +202,8 @@ fn expect_only_open_pushed(scene: &mut Scene, start: &str, stream: &str, name: &
         assert!(shows(&owner.ask(&format!("{start}.{end}"), payload), "seq"));
     }
     let mut receiver = Client::new(scene.far(), "owner", "");
-    receiver.raw.subscribe(&format!("to.{start}"), 2);
+    // The consumer waits for this subscription, so its delivery could come before a PONG.
+    receiver.raw.send(format!("SUB to.{start} 2\r\n"));
     receiver.expect_only_open();
     let owner = &mut scene.owner;
     let info = owner.expect_success(&format!("CONSUMER.INFO.{stream}.{name}"), Value::Null);
