@@ -20,13 +20,13 @@ struct StepTimes {
 
 impl StepTimes {
     /// The input that waits for a step is lost at its end, so a leader hurries only if its clients
-    /// would give up anyway. On a slow disk, each of the last two rounds can take several syncs.
-    fn of(facts: &Facts) -> Self {
+    /// would give up anyway. If the majority needs a slow disk, each round takes several syncs.
+    fn of(node: &Node, facts: &Facts) -> Self {
+        let is_follower = |it: &Seat| it.replica != node.id() && facts.peers.is_working(it);
         let seconds = match facts.health.own().ailment() {
-            None | Some(Ailment::Full | Ailment::Clock) => [5, 2],
-            Some(Ailment::Slow) if facts.health.own().has_long_stalls() => [3, 1],
-            Some(Ailment::Slow) => [15, 2],
-            Some(_) => [1, 1],
+            Some(Ailment::Failing | Ailment::Hanging) => [1, 1],
+            Some(Ailment::Slow) if !node.members().has_majority(is_follower) => [15, 2],
+            _ => [5, 2],
         };
         Self {
             leaving: seconds[0] * SECOND,
@@ -131,6 +131,18 @@ impl Leader {
 
     pub(super) fn is_stepping_down(&self) -> bool {
         matches!(self.phase, Phase::Leaving { .. } | Phase::Transferring(_))
+    }
+
+    /// Returns the last index that the stream may apply. The last rounds of a stepdown do not wait
+    /// for the own log if the followers have a majority, because a slow disk may be its reason.
+    pub(super) fn committed(&self, node: &Node) -> u64 {
+        match self.phase {
+            // The library takes a change of the members only from the own log.
+            Phase::Leaving { .. } if node.open_changes().next().is_none() => {
+                node.raft().raft_log.committed
+            }
+            _ => node.settled(),
+        }
     }
 
     /// See [`Seating::is_current`].
@@ -250,17 +262,15 @@ impl Leader {
             runtime.reach(Rule::RoundNeedsCatchUp);
             self.set_reign(0);
         }
-        // Each entry is then committed by the voters that it was proposed to.
-        let is_quiet = |node: &Node| node.settled() == node.last();
         if self.may_serve()
-            && is_quiet(node)
+            && self.is_quiet(node)
             && let Some((rule, members)) = self.seating.next(node, facts)
         {
             runtime.reach(rule);
             node.propose_members(&members);
         }
-        if let Round::Queued(effects) = &mut self.round
-            && (is_quiet(node) || runtime.has_mutant(Mutant::EntryBesideChange))
+        if (self.is_quiet(node) || runtime.has_mutant(Mutant::EntryBesideChange))
+            && let Round::Queued(effects) = &mut self.round
         {
             match node.propose(std::mem::take(effects)) {
                 Some(index) => self.round = Round::Entry(index),
@@ -269,9 +279,14 @@ impl Leader {
         }
     }
 
+    /// Returns whether a new entry would be committed by the voters that it is proposed to.
+    fn is_quiet(&self, node: &Node) -> bool {
+        self.committed(node) == node.last()
+    }
+
     fn end_round(&mut self, node: &Node, runtime: &Runtime) {
         let rule = match self.round {
-            Round::Entry(index) if index <= node.settled() => Rule::EntryRound,
+            Round::Entry(index) if index <= self.committed(node) => Rule::EntryRound,
             Round::Read(number) if number == node.confirmed_read() => Rule::ReadRound,
             Round::Entry(index)
                 if runtime.has_mutant(Mutant::ReleaseAfterLocalSync)
@@ -322,12 +337,12 @@ impl Leader {
                 }
             }
             Phase::Leaving { successor, since }
-                if self.reign == 0 || since + StepTimes::of(facts).leaving <= now =>
+                if self.reign == 0 || since + StepTimes::of(node, facts).leaving <= now =>
             {
                 runtime.reach(Rule::HandOver);
                 self.set_reign(0);
                 node.transfer_leadership(successor);
-                self.phase = Phase::Transferring(now + StepTimes::of(facts).transfer);
+                self.phase = Phase::Transferring(now + StepTimes::of(node, facts).transfer);
             }
             Phase::Transferring(until) if until <= now => {
                 runtime.reach(Rule::FailedHandOver);

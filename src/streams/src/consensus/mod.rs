@@ -616,7 +616,7 @@ impl Group {
             status.seats.clone_from(&node.members().0);
             status.cached_bytes = node.entries().bytes_after(0);
             if node.is_established() {
-                status.entries_in_flight = node.last() - node.settled();
+                status.entries_in_flight = node.last() - self.committed();
             }
         }
         status

@@ -48,8 +48,10 @@ pub(crate) struct CatchUpState {
 /// The facts that the owner acts on or waits for. It gets a turn whenever one of them changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OwnerView {
-    /// The last index that is committed, and synced in the own log.
+    /// The last index that is committed, and that the owner may apply.
     pub(crate) committed: u64,
+    /// Whether the own log has not synced that index yet, which happens only in a stepdown.
+    pub(crate) is_log_behind: bool,
     /// Id of the present reign of this replica, or 0.
     pub(crate) reign: u64,
     pub(crate) is_leader: bool,
@@ -104,8 +106,10 @@ impl Group {
         let is_full = self.services.health().missing_bytes() > 0;
         let era = self.assignment.era;
         let is_of_old_era = |it: LogPosition| (1..era).contains(&it.term);
+        let committed = self.committed();
         OwnerView {
-            committed: self.committed(),
+            committed,
+            is_log_behind: node.is_some_and(|it| it.settled() < committed),
             reign: self.reign(),
             is_leader: leader.is_some(),
             may_serve: leader.is_some_and(Leader::may_serve),
@@ -264,7 +268,11 @@ impl Group {
     }
 
     pub(crate) fn committed(&self) -> u64 {
-        self.node.as_ref().map_or(0, Node::settled)
+        match (&self.node, &self.leader) {
+            (Some(node), Some(leader)) => leader.committed(node),
+            (Some(node), None) => node.settled(),
+            (None, _) => 0,
+        }
     }
 
     /// Returns an entry after the last checkpoint, if it is committed.

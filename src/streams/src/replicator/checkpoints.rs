@@ -28,8 +28,15 @@ pub(super) struct Checkpoints {
     snapshot_length: u64,
     /// Time of the next checkpoint, or [`NEVER`] if the last one has all applied entries.
     due: Nanos,
-    /// The running checkpoint, with its place in the log.
-    job: Option<Job<(Outcome, Checkpoint)>>,
+    phase: Phase,
+}
+
+enum Phase {
+    Idle,
+    /// A checkpoint runs, which returns its place in the log.
+    Running(Job<(Outcome, Checkpoint)>),
+    /// A planned checkpoint was dropped with its records, so none may follow before a recovery.
+    GivenUp,
 }
 
 impl Checkpoints {
@@ -40,7 +47,7 @@ impl Checkpoints {
             tail: Tail::default(),
             snapshot_length: 0,
             due: NEVER,
-            job: None,
+            phase: Phase::Idle,
         }
     }
 
@@ -48,10 +55,22 @@ impl Checkpoints {
     pub(super) fn restart(&mut self) {
         self.tail = Tail::default();
         self.due = NEVER;
+        if self.is_given_up() {
+            self.phase = Phase::Idle;
+        }
     }
 
     pub(super) fn is_running(&self) -> bool {
-        self.job.is_some()
+        matches!(self.phase, Phase::Running(_))
+    }
+
+    /// Drops a planned checkpoint. The log keeps its entries.
+    pub(super) fn give_up(&mut self, _planned: Commit) {
+        self.phase = Phase::GivenUp;
+    }
+
+    pub(super) fn is_given_up(&self) -> bool {
+        matches!(self.phase, Phase::GivenUp)
     }
 
     /// Returns whether entries have been applied since the last checkpoint.
@@ -71,7 +90,7 @@ impl Checkpoints {
     /// Returns when the next checkpoint is due.
     pub(super) fn due(&self, contents: &Contents) -> Nanos {
         let is_long = self.group.borrow().view().is_long;
-        if self.is_running() {
+        if !matches!(self.phase, Phase::Idle) {
             NEVER
         } else if contents.store().wants_space() || (is_long && self.has_changes()) {
             0
@@ -113,21 +132,23 @@ impl Checkpoints {
         }
         // Recovery treats a checkpoint as committed, and the log drops its entries.
         assert!(
-            place.index <= group.committed()
+            (place.index <= group.committed() && !group.view().is_log_behind)
                 || place.replica != group.replica()
                 || runtime.mutant().is_some(),
-            "a checkpoint has only committed entries"
+            "a checkpoint has only committed entries of the own log"
         );
         self.due = NEVER;
-        self.job = Some(runtime.spawn(move |disk| (commit.run(disk), place)));
+        self.phase = Phase::Running(runtime.spawn(move |disk| (commit.run(disk), place)));
     }
 
     /// Uses the results of the disk jobs that have ended. Returns whether no job runs any more.
     /// After an error, the contents must be loaded again.
     pub(super) fn poll(&mut self, contents: &mut Contents) -> Result<bool, Fault> {
         let runtime = self.services.runtime();
-        if let Some((outcome, place)) = self.job.as_ref().and_then(Job::take) {
-            self.job = None;
+        if let Phase::Running(job) = &self.phase
+            && let Some((outcome, place)) = job.take()
+        {
+            self.phase = Phase::Idle;
             let mut group = self.group.borrow_mut();
 
             if outcome.is_disk_full == Some(true) {

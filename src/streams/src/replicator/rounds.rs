@@ -3,6 +3,7 @@
 use super::{Replicator, Setback};
 use crate::api::{ApiError, StreamState};
 use crate::commit::Committer;
+use crate::consensus::OwnerView;
 use crate::contents::Contents;
 use crate::files::Commit;
 use crate::format::Effects;
@@ -34,12 +35,13 @@ impl Replicator {
     }
 
     /// Returns whether a leader cannot start a round, because one runs or memory awaits a
-    /// checkpoint.
+    /// checkpoint. One that steps down takes no further input, so its memory needs no such wait.
     pub(crate) fn is_busy(&self) -> bool {
+        let lacks_memory = |view: OwnerView| view.is_crowded && view.may_serve;
         self.is_in_flight()
             || (self.leads()
                 && self.checkpoints.is_running()
-                && self.group.borrow().view().is_crowded)
+                && lacks_memory(self.group.borrow().view()))
     }
 
     /// Starts a reign if the group allows it, and returns whether it does. All holes count as lost.
@@ -152,16 +154,18 @@ impl Replicator {
             self.pass(entry);
         }
         let is_idle = self.checkpoints.poll(contents)?;
-        self.end_round(view.is_round_over, contents, committer);
+        self.end_round(&view, contents, committer);
         Ok(is_idle && !self.checkpoints.is_running() && !self.is_in_flight())
     }
 
-    fn end_round(&mut self, is_over: bool, contents: &Contents, committer: &mut Committer) {
+    fn end_round(&mut self, view: &OwnerView, contents: &Contents, committer: &mut Committer) {
         let Some(reign) = &mut self.reign else { return };
         let Some(flight) = &mut reign.flight else {
             return;
         };
-
+        // A checkpoint must not overtake the own log, and an erasure needs a checkpoint.
+        let may_save = !view.is_log_behind && !self.checkpoints.is_given_up();
+        let is_over = view.is_round_over && (may_save || !flight.erases);
         if let Some(commit) = flight
             .checkpoint
             .take_if(|_| is_over || contents.runtime().has_mutant(Mutant::UncommittedCheckpoint))
@@ -171,7 +175,11 @@ impl Replicator {
                     .borrow_mut()
                     .note_erasure(self.ledger.place().index);
             }
-            self.checkpoints.start(commit, &mut self.ledger);
+            match may_save {
+                true => self.checkpoints.start(commit, &mut self.ledger),
+                // The reign is about to end, and the replica then reads its files again.
+                false => self.checkpoints.give_up(commit),
+            }
         }
         if is_over && (!flight.erases || !self.group.borrow().view().is_erasing) {
             reign.flight = None;

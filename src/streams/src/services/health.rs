@@ -19,9 +19,6 @@ const QUICK_TICK_WEIGHT: u32 = 5;
 /// Factor by which the stalls of a slow disk exceed those of the disks that it is compared with.
 const SLOW_FACTOR: u32 = 4;
 
-/// Ticks of a stall from which a few syncs outlast the timeouts of the client libraries.
-const LONG_STALL_TICKS: u32 = 15;
-
 /// Ticks of a stall from which other members are preferred, although this one is not ill yet.
 const HAMPERED_TICKS: u32 = 10;
 
@@ -124,10 +121,6 @@ impl HealthReport {
     /// Returns whether the disk completes its writes, however slowly.
     pub(crate) fn can_write(self) -> bool {
         !matches!(self.ailment(), Some(Ailment::Failing | Ailment::Hanging))
-    }
-
-    pub(crate) fn has_long_stalls(self) -> bool {
-        self.stalled_ticks >= Some(LONG_STALL_TICKS)
     }
 
     pub(crate) fn handicap(self) -> Handicap {

@@ -121,6 +121,24 @@ fn follower_that_loses_ground_pauses_no_majority() {
 }
 
 #[test]
+fn new_leader_keeps_the_entries_for_a_follower_that_has_not_answered_it() {
+    let mut cluster = Cluster::new(3, json!({}), settings());
+    let installed = cluster.reached(Rule::Installed);
+    cluster.isolate(2);
+    // Only both loads together exceed the memory for entries that nobody needs.
+    load(&mut cluster, "s.a", 50);
+    cluster.step_down(1);
+    cluster.advance(SECOND);
+    assert_eq!(cluster.leader(), Some(1));
+    for _ in 0..40 {
+        cluster.request(Message::new("s.a", [7; MESSAGE_BYTES as usize]));
+    }
+    cluster.network.cuts.clear();
+    cluster.await_health();
+    assert_eq!(cluster.reached(Rule::Installed), installed);
+}
+
+#[test]
 fn growing_stream_survives_the_death_of_its_first_new_replica() {
     let mut cluster = Cluster::found(3, json!({}), settings());
     load(&mut cluster, "s.a", 300);

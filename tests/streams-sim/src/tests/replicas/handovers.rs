@@ -356,6 +356,25 @@ fn slow_disks_cost_a_stepdown_no_message() {
 }
 
 #[test]
+fn busy_leader_with_a_slow_disk_hands_over_in_time_and_fails_no_message() {
+    const COUNT: u64 = 100;
+    for delay in [700, 2000, 4000] {
+        with_members(|members, leader, follower| {
+            members.machines[leader].disk_delay = delay * MILLISECOND;
+            let first = members.calls.len();
+            // These 10 s of messages need several checkpoints.
+            for _ in 0..COUNT {
+                members.ask(follower, Message::new("s.a", [7; 500]));
+                members.advance(100 * MILLISECOND);
+            }
+            let answers = members.calls[first..].iter().flat_map(|it| &it.answers);
+            let sequences = Vec::from_iter(answers.filter_map(|it| it.json()["seq"].as_u64()));
+            assert_eq!(sequences, Vec::from_iter(1..=COUNT), "{delay} ms");
+        });
+    }
+}
+
+#[test]
 fn subscriber_beside_a_worker_repeats_no_job_when_it_leaves() {
     with_members(|members, leader, follower| {
         let number = pull(members, leader);
