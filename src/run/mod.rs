@@ -269,8 +269,9 @@ impl Server {
         listeners.serve(PortKind::has_clients, acceptors, ports)?;
         self.ports_file = PortsFile::write(prepared, &listeners.addresses());
         info!("Server is ready");
-        listeners.serve(|_| true, acceptors, ports)?;
+        // The first route can report other members, which the shard must be able to dial.
         self.connect_servers();
+        self.listeners.serve(|_| true, &mut self.acceptors, ports)?;
         self.certificates = watch_certificates(prepared, self.runtime.handles());
         Ok(())
     }
