@@ -20,12 +20,11 @@ struct StepTimes {
 
 impl StepTimes {
     /// The input that waits for a step is lost at its end, so a leader hurries only if its clients
-    /// would give up anyway. If the majority needs a slow disk, each round takes several syncs.
-    fn of(node: &Node, facts: &Facts) -> Self {
-        let is_follower = |it: &Seat| it.replica != node.id() && facts.peers.is_working(it);
+    /// would give up anyway. A round that waits for a slow disk takes several syncs.
+    fn of(own_log: OwnLog, facts: &Facts) -> Self {
         let seconds = match facts.health.own().ailment() {
             Some(Ailment::Failing | Ailment::Hanging) => [1, 1],
-            Some(Ailment::Slow) if !node.members().has_majority(is_follower) => [15, 2],
+            Some(Ailment::Slow) if own_log == OwnLog::Awaited => [15, 2],
             _ => [5, 2],
         };
         Self {
@@ -62,6 +61,14 @@ enum Round {
     Read(u64),
 }
 
+/// Whether the last rounds of a stepdown wait for the log of the leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnLog {
+    Awaited,
+    /// Its disk is ill, and the followers have a majority without it.
+    Skipped,
+}
+
 /// How far a leader is in its term.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
@@ -72,6 +79,7 @@ enum Phase {
     Leaving {
         successor: u64,
         since: Nanos,
+        own_log: OwnLog,
     },
     /// The successor should campaign before this time.
     Transferring(Nanos),
@@ -133,14 +141,13 @@ impl Leader {
         matches!(self.phase, Phase::Leaving { .. } | Phase::Transferring(_))
     }
 
-    /// Returns the last index that the stream may apply. The last rounds of a stepdown do not wait
-    /// for the own log if the followers have a majority, because a slow disk may be its reason.
+    /// Returns the last index that the stream may apply.
     pub(super) fn committed(&self, node: &Node) -> u64 {
         match self.phase {
-            // The library takes a change of the members only from the own log.
-            Phase::Leaving { .. } if node.open_changes().next().is_none() => {
-                node.raft().raft_log.committed
-            }
+            Phase::Leaving {
+                own_log: OwnLog::Skipped,
+                ..
+            } => node.raft().raft_log.committed,
             _ => node.settled(),
         }
     }
@@ -247,6 +254,7 @@ impl Leader {
         self.phase = Phase::Leaving {
             successor: best.replica,
             since: facts.runtime.now(),
+            own_log: OwnLog::Awaited,
         };
         true
     }
@@ -301,6 +309,26 @@ impl Leader {
         self.round = Round::Over;
     }
 
+    /// Lets the last rounds end without an ill disk, as soon as that is possible.
+    fn skip_ill_log(&mut self, node: &Node, facts: &Facts) {
+        let is_follower = |it: &Seat| {
+            it.replica != node.id()
+                && facts.peers.is_working(it)
+                && self.seating.is_current(it, node)
+        };
+        if let Phase::Leaving { since, own_log, .. } = &mut self.phase
+            && *own_log == OwnLog::Awaited
+            && let Some(Ailment::Slow | Ailment::Hanging | Ailment::Failing) =
+                facts.health.own().ailment()
+            && node.members().has_majority(is_follower)
+            // The library takes a change of the members only from the own log.
+            && node.open_changes().next().is_none()
+        {
+            *own_log = OwnLog::Skipped;
+            *since = facts.runtime.now();
+        }
+    }
+
     fn advance_phase(&mut self, node: &mut Node, facts: &Facts) {
         let Facts {
             peers,
@@ -327,6 +355,7 @@ impl Leader {
                 Rule::Unfit
             });
         }
+        self.skip_ill_log(node, facts);
         match self.phase {
             Phase::New(until) => {
                 let is_in_doubt = now < until && !peers.is_fit(own, members);
@@ -336,13 +365,15 @@ impl Leader {
                     self.phase = Phase::Serving;
                 }
             }
-            Phase::Leaving { successor, since }
-                if self.reign == 0 || since + StepTimes::of(node, facts).leaving <= now =>
-            {
+            Phase::Leaving {
+                successor,
+                since,
+                own_log,
+            } if self.reign == 0 || since + StepTimes::of(own_log, facts).leaving <= now => {
                 runtime.reach(Rule::HandOver);
                 self.set_reign(0);
                 node.transfer_leadership(successor);
-                self.phase = Phase::Transferring(now + StepTimes::of(node, facts).transfer);
+                self.phase = Phase::Transferring(now + StepTimes::of(own_log, facts).transfer);
             }
             Phase::Transferring(until) if until <= now => {
                 runtime.reach(Rule::FailedHandOver);
