@@ -616,7 +616,12 @@ impl Group {
             status.seats.clone_from(&node.members().0);
             status.cached_bytes = node.entries().bytes_after(0);
             if node.is_established() {
-                status.entries_in_flight = node.last() - self.committed();
+                // A change of the members is in flight until the library has applied it.
+                let end = match node.open_changes().next() {
+                    Some(_) => node.settled(),
+                    None => node.raft().raft_log.committed,
+                };
+                status.entries_in_flight = node.last() - end;
             }
         }
         status
