@@ -64,8 +64,10 @@ enum Round {
 /// Whether the last rounds of a stepdown wait for the log of the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OwnLog {
+    /// A round ends only when the leader has synced its entry, too.
     Awaited,
-    /// Its disk is ill, and the followers have a majority without it.
+    /// A round ends when a majority has synced its entry, even without the leader. A leader chooses
+    /// this if its disk is ill and its followers alone are a majority.
     Skipped,
 }
 
@@ -309,7 +311,7 @@ impl Leader {
         self.round = Round::Over;
     }
 
-    /// Lets the last rounds end without an ill disk, as soon as that is possible.
+    /// Stops waiting for the own log in a stepdown, if its disk is ill and the followers suffice.
     fn skip_ill_log(&mut self, node: &Node, facts: &Facts) {
         let is_follower = |it: &Seat| {
             it.replica != node.id()

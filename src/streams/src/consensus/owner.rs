@@ -50,7 +50,8 @@ pub(crate) struct CatchUpState {
 pub(crate) struct OwnerView {
     /// The last index that is committed, and that the owner may apply.
     pub(crate) committed: u64,
-    /// Whether the own log lacks that index, because a leader with an ill disk steps down.
+    /// Whether the own log has not synced all entries up to `committed`. That happens only while a
+    /// leader with an ill disk steps down.
     pub(crate) is_log_behind: bool,
     /// Id of the present reign of this replica, or 0.
     pub(crate) reign: u64,
