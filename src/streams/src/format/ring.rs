@@ -18,7 +18,7 @@ pub(crate) const COPY_BYTES_MAX: usize = 32 << 10;
 pub(crate) const SEAL_HEAD_BYTES: usize = 128;
 
 /// Most zeros by which a log grows ahead of small writes, whose syncs then change no length.
-pub(crate) const LOG_ZEROS_MAX: usize = 256 << 10;
+pub(crate) const LOG_ZEROS_MAX: usize = 128 << 10;
 
 /// Most bytes of the owner, the lease and the length before a part.
 const PART_HEAD_BYTES: usize = 24;
