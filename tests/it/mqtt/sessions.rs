@@ -121,6 +121,28 @@ fn clean_session_discards_the_stored_one_and_leaves_nothing() {
 }
 
 #[test]
+fn stream_of_the_sessions_takes_only_those_of_its_domain() {
+    let folder = TempDir::new().unwrap();
+    // The later starts find a stream with the subject of the former one.
+    for (domain, stored) in [("edge", 1), ("", 2), ("plant", 3)] {
+        let streams = format!(
+            "jetstream {{ store_dir: {:?}, domain: {domain:?} }}",
+            folder.path()
+        );
+        let server = builder(Driver::Epoll, "", &streams).start();
+        let mut pump = persistent(&server, "pump", ACCEPTED);
+        if !domain.is_empty() {
+            let mut hub = server.raw_client();
+            hub.send("PUB $MQTT.sess.hub.aZToAAwi 2\r\n{}\r\n");
+            hub.ping();
+        }
+        // Its record is stored after that of the hub would be.
+        subscribe(&mut pump, "jobs", 0, 0);
+        wait_stored(&server, "$MQTT_sess", stored);
+    }
+}
+
+#[test]
 fn device_that_never_acknowledges_gets_only_its_window_and_delays_nobody() {
     const COUNT: u64 = 50;
     let folder = TempDir::new().unwrap();

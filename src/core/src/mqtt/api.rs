@@ -133,6 +133,9 @@ pub(super) struct Answer<'a> {
     pub(super) num_ack_pending: u64,
     pub(super) num_pending: u64,
     pub(super) push_bound: bool,
+    /// The whole answer.
+    #[serde(skip)]
+    pub(super) json: &'a [u8],
 }
 
 impl<'a> Answer<'a> {
@@ -146,7 +149,10 @@ impl<'a> Answer<'a> {
     pub(super) fn parse(headers: &[u8], payload: &'a [u8]) -> Self {
         if !payload.is_empty() {
             let unknown = |_| Answer::failed(Error::status(500, "the answer is not understood"));
-            return serde_json::from_slice(payload).unwrap_or_else(unknown);
+            return Answer {
+                json: payload,
+                ..serde_json::from_slice(payload).unwrap_or_else(unknown)
+            };
         }
         match crate::proto::headers::status(headers) {
             Some(503) => Answer::failed(Error::status(503, "no stream responds")),

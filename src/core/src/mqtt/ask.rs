@@ -12,6 +12,8 @@ pub(super) enum Step {
     Wait,
     FindStream(Stream),
     CreateStream(Stream),
+    /// Gives this configuration to the stream of the sessions.
+    UpdateSessions(Box<serde_json::Value>),
     /// Waits until an earlier connection has published its will.
     AwaitWill,
     Load,

@@ -15,6 +15,7 @@ use super::filter::{Filter, TIMER_SID, WILL_SID};
 use super::message::MessageCopy;
 use super::names::{Stream, hash};
 use super::record::{Consumer, Owner, Record};
+use super::streams;
 use super::surroundings::{End, Surroundings};
 use super::timer::{Timer, Wishes};
 use crate::proto::mqtt::{Fault, Reason};
@@ -185,11 +186,8 @@ impl Control {
             Step::FindStream(it) => {
                 api.call(around, ask, format_args!("STREAM.INFO.{}", it.name()), none);
             }
-            Step::CreateStream(it) => {
-                let config = stream_config(*it, around.config.stream_replicas);
-                let request = format_args!("STREAM.CREATE.{}", it.name());
-                api.call(around, ask, request, &config);
-            }
+            Step::CreateStream(it) => streams::create(api, around, ask, *it),
+            Step::UpdateSessions(config) => streams::update_sessions(api, around, ask, config),
             // The will would otherwise overwrite what the device retains after its CONNACK.
             Step::AwaitWill if !api.names.client_id.is_empty() => {
                 let subject = api.names.will();
@@ -311,6 +309,13 @@ impl Control {
                 return Ok(());
             }
             Step::FindStream(it) if answer.has_code(&[code::NO_STREAM]) => Step::CreateStream(it),
+            Step::FindStream(Stream::Sessions)
+                if let Some(config) = streams::with_own_domain(answer, &api.names) =>
+            {
+                Step::UpdateSessions(Box::new(config))
+            }
+            // The old subject may still do. Otherwise, `Save` reports the failure.
+            Step::UpdateSessions(_) => return Ok(()),
             Step::FindStream(it) | Step::CreateStream(it) => {
                 let act = format!("use the stream {}", it.name());
                 return answer.check(&act, &[code::STREAM_EXISTS]);
@@ -490,18 +495,4 @@ fn unique_name(api: &Api, named: &mut u32) -> String {
     *named += 1;
     let own = hash(&format!("{}{named}", api.inbox()));
     format!("{}_{own}", api.names.hash)
-}
-
-fn stream_config(stream: Stream, replicas: u8) -> Value {
-    let has_consumers = matches!(stream, Stream::Messages | Stream::Markers);
-    json!({
-        "name": stream.name(),
-        "subjects": [format!("{}>", stream.prefix())],
-        "storage": "file",
-        "num_replicas": replicas,
-        "retention": if has_consumers { "interest" } else { "limits" },
-        "max_msgs_per_subject": if has_consumers { -1 } else { 1 },
-        "discard": if stream == Stream::Held { "new" } else { "old" },
-        "discard_new_per_subject": stream == Stream::Held,
-    })
 }

@@ -17,6 +17,7 @@
 //! | `surroundings` | what the engine provides for a call, and the end of a session |
 //! | `record` | the filters and consumers of a session, and their stored form |
 //! | `ask`, `api` | requests to the streams, and their answers |
+//! | `streams` | the configurations of the five streams |
 //! | `timer` | the expiry of a session, and its delayed will |
 //! | `incoming` | PUBLISH and PUBREL of the device |
 //! | `outgoing` | deliveries with QoS 1 and 2 |
@@ -42,6 +43,7 @@ mod record;
 mod retained;
 mod session;
 mod shared;
+mod streams;
 mod surroundings;
 pub mod timer;
 mod will;

@@ -81,9 +81,21 @@ impl Names {
     }
 
     pub(super) fn record(&self) -> String {
+        self.in_domain(&self.hash)
+    }
+
+    fn in_domain(&self, last: &str) -> String {
         let dot = if self.domain.is_empty() { "" } else { "." };
-        let prefix = Stream::Sessions.prefix();
-        format!("{prefix}{}{dot}{}", self.domain, self.hash)
+        format!("{}{}{dot}{last}", Stream::Sessions.prefix(), self.domain)
+    }
+
+    /// Returns the subject of a stream. The records of other domains must not match it, because a
+    /// nats-server takes the first answer for that of its own stream.
+    pub(super) fn subject_of(&self, stream: Stream) -> String {
+        match stream {
+            Stream::Sessions => self.in_domain(">"),
+            _ => format!("{}>", stream.prefix()),
+        }
     }
 
     /// Returns the subject on which a connection with a will answers when it has handled a claim.
