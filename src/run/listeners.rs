@@ -30,8 +30,16 @@ pub(super) struct Listener {
     address: SocketAddr,
     /// Configured host and port, which may be a name and -1.
     configured: (String, i32),
-    /// Whether a thread accepts the connections.
-    is_served: bool,
+    phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// The log says how to connect.
+    Logged,
+    /// A thread accepts the connections.
+    Served,
 }
 
 impl Listeners {
@@ -81,11 +89,27 @@ impl Listeners {
     /// Closes the listener of a port, and puts `new` in its place.
     pub(super) fn replace(&mut self, kind: PortKind, new: Option<Listener>, prepared: &Prepared) {
         self.close(|closed| closed == kind);
-        // As in gnatsd 1.2.0, the line about monitoring precedes those about the other ports.
-        if let (PortKind::Monitor, Some(new)) = (kind, &new) {
-            new.log(kind, &prepared.ports);
-        }
         *self.0.slot(kind) = new;
+        // As in gnatsd 1.2.0, the line about monitoring precedes those about the other ports.
+        if kind == PortKind::Monitor {
+            self.log_new(|it| it == kind, &prepared.ports);
+        }
+    }
+
+    /// Logs the listeners of the `chosen` kinds that the log does not have yet.
+    pub(super) fn log_new(
+        &mut self,
+        chosen: impl Fn(PortKind) -> bool,
+        ports: &Ports<PortSettings>,
+    ) {
+        for kind in PortKind::ALL.into_iter().filter(|&kind| chosen(kind)) {
+            if let Some(listener) = self.0.slot(kind)
+                && listener.phase == Phase::Open
+            {
+                listener.phase = Phase::Logged;
+                listener.log(kind, ports);
+            }
+        }
     }
 
     /// Closes and removes the listeners of the `chosen` kinds.
@@ -108,14 +132,12 @@ impl Listeners {
         acceptors: &mut Acceptors,
         ports: &Ports<PortSettings>,
     ) -> Result<(), String> {
+        self.log_new(&chosen, ports);
         let mut result = Ok(());
         for kind in PortKind::ALL.into_iter().filter(|&kind| chosen(kind)) {
             if let Some(listener) = self.0.slot(kind)
-                && !mem::replace(&mut listener.is_served, true)
+                && mem::replace(&mut listener.phase, Phase::Served) != Phase::Served
             {
-                if kind != PortKind::Monitor {
-                    listener.log(kind, ports);
-                }
                 result = result.and(acceptors.start(kind, &listener.socket));
             }
         }
@@ -142,7 +164,7 @@ impl Listener {
                 address: socket.local_addr().map_err(|e| error_text(&e))?,
                 socket: Arc::new(socket),
                 configured: (host.to_owned(), port),
-                is_served: false,
+                phase: Phase::Open,
             })
         });
         listener.map_err(|text| match kind {

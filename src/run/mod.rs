@@ -269,6 +269,8 @@ impl Server {
         listeners.serve(PortKind::has_clients, acceptors, ports)?;
         self.ports_file = PortsFile::write(prepared, &listeners.addresses());
         info!("Server is ready");
+        // As in gnatsd 1.2.0, the line about the port for routes precedes the first dial.
+        listeners.log_new(|_| true, ports);
         // The first route can report other members, which the shard must be able to dial.
         self.connect_servers();
         self.listeners.serve(|_| true, &mut self.acceptors, ports)?;
