@@ -13,8 +13,14 @@ from server_process import TIMEOUT, Server
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+    """Returns a port that the kernel gives to nobody else until this process ends."""
+    holder = socket.socket()
+    # A server can still listen there, because this socket does not.
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind(("127.0.0.1", 0))
+    port: int = holder.getsockname()[1]
+    holder.detach()
+    return port
 
 
 def wait_until(what: str, condition: Callable[[], object]) -> None:

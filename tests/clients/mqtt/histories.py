@@ -23,7 +23,6 @@ import contextlib
 import os
 import pathlib
 import re
-import socket
 import subprocess
 import sys
 import tempfile
@@ -34,6 +33,7 @@ from concurrent.futures import ThreadPoolExecutor
 from connection import HOST, TIMEOUT, ViolationError, require
 from generator import CLIENTS, Generator
 from installs import debian_program
+from members import free_port
 from players import MARKER, MosquittoPlayer, Player
 from server_process import Server, is_listening
 from steps import Connect, Filter, Publish, Step, Subscribe
@@ -69,8 +69,7 @@ def run_mosquitto(folder: pathlib.Path) -> Iterator[int]:
     """Runs Mosquitto, and yields its port."""
     os.environ["PATH"] += ":/usr/sbin"
     program = debian_program("mosquitto")
-    with socket.create_server((HOST, 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     config = folder / "mosquitto.conf"
     config.write_text(f"listener {port} {HOST}\nallow_anonymous true\nset_tcp_nodelay true\nlog_dest none\n")
     with subprocess.Popen([program, "-c", config]) as process:
