@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use super::client::{
     ACCEPTED, CLEAN, PUBACK, PUBCOMP, PUBREC, PUBREL, QOS_1, QOS_2, RESUMED, RETAINED, ack,
     connect_5, device, disconnect, next_packet, persistent, ping, publish, publish_with_id,
-    receive, store, subscribe, subscribe_5,
+    receive, send_connect, store, subscribe, subscribe_5,
 };
 use super::{wait_consumers, wait_stored};
 use crate::gateways::streams::Storing;
@@ -54,6 +54,21 @@ fn killed_member_leaves_a_will_an_expired_session_and_its_share_of_a_group() {
     wait_consumers(&all[2], "$MQTT_msgs", 1);
     wait_stored(&all[2], "$MQTT_rmsgs", 1);
     assert!(!connect_5(&all[2], "doomed", 0, None).1);
+}
+
+#[test]
+fn devices_of_all_members_update_the_stream_of_the_sessions_at_once() {
+    let members = Members::new(Driver::Epoll, 1, 3);
+    let all = start(&members, "1h");
+    let config = r#"{"name": "$MQTT_sess", "subjects": ["$MQTT.sess.old.>"], "num_replicas": 3}"#;
+    let mut operator = login(&all[0], "");
+    let answer = request(&mut operator, "$JS.API.STREAM.CREATE.$MQTT_sess", config);
+    assert!(answer["did_create"] == true, "{answer}");
+    let connect = |at: usize| send_connect(&all[at % 3], 0, 0, &[&format!("pump{at}")]);
+    for mut pump in Vec::from_iter((0..12).map(connect)) {
+        pump.expect(ACCEPTED);
+    }
+    wait_stored(&all[0], "$MQTT_sess", 12);
 }
 
 #[test]

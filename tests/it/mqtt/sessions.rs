@@ -1,6 +1,7 @@
 //! Sessions with QoS 1 and 2: crashes, takeovers, and devices or streams that do not keep up.
 
 use gnatsd_support::{Driver, TIMEOUT, both_drivers};
+use serde_json::json;
 use tempfile::TempDir;
 
 use super::client::{
@@ -9,6 +10,7 @@ use super::client::{
     subscribe,
 };
 use super::{builder, start_in, wait_closed, wait_stored};
+use crate::jetstream::{login, request};
 
 #[test]
 fn persistent_session_gets_each_message_once_after_a_kill() {
@@ -140,6 +142,20 @@ fn stream_of_the_sessions_takes_only_those_of_its_domain() {
         subscribe(&mut pump, "jobs", 0, 0);
         wait_stored(&server, "$MQTT_sess", stored);
     }
+}
+
+#[test]
+fn refused_update_of_the_stream_of_the_sessions_is_logged() {
+    let folder = TempDir::new().unwrap();
+    let server = start_in(&folder, Driver::Epoll, "");
+    let mut operator = login(&server, "");
+    for (name, subject) in [("$MQTT_sess", "$MQTT.sess.*"), ("X", "$MQTT.sess.hub.>")] {
+        let config = json!({"name": name, "subjects": [subject]}).to_string();
+        let subject = format!("$JS.API.STREAM.CREATE.{name}");
+        assert!(request(&mut operator, &subject, &config)["error"].is_null());
+    }
+    persistent(&server, "pump", ACCEPTED);
+    server.wait_log("cannot update the stream of the sessions", TIMEOUT);
 }
 
 #[test]

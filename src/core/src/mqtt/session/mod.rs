@@ -80,7 +80,7 @@ pub(crate) struct Session {
     will: Option<Box<Will>>,
     /// The filters of the SUBSCRIBE that has no answer yet.
     granted: Vec<Asked>,
-    /// Why a filter or a message was refused, until the engine has logged that.
+    /// Why a request failed without ending the session, until the engine has logged that.
     warning: Option<Box<End>>,
     /// Direct messages that wait for CONNACK, or for retained messages that are older.
     paused: Option<Box<Packets>>,
@@ -409,6 +409,20 @@ impl Session {
         (self.outgoing).mark_orphans((&mut self.api, around), &self.control.record);
     }
 
+    fn take_step_answer(
+        &mut self,
+        around: &Surroundings<'_>,
+        step: Step,
+        answer: &Answer<'_>,
+    ) -> Result<(), End> {
+        if let Step::UpdateSessions(_) = step
+            && let Err(end) = answer.check("update the stream of the sessions", &[])
+        {
+            self.warning = Some(Box::new(end));
+        }
+        self.control.answer((&mut self.api, around), step, answer)
+    }
+
     fn take_answer(&mut self, around: &mut Surroundings<'_>, ask: Ask, answer: &Answer<'_>) {
         // Only a device that publishes needs its buffers again soon.
         let (api, is_rare) = (
@@ -426,7 +440,7 @@ impl Session {
             {
                 Ok(())
             }
-            Ask::Step(step) => self.control.answer((api, around), *step, answer),
+            Ask::Step(step) => self.take_step_answer(around, *step, answer),
             Ask::Store(number, _)
             | Ask::Hold(number, _)
             | Ask::CheckHeld(number, _)
