@@ -578,14 +578,24 @@ impl Held {
         }
     }
 
-    /// Closes a replica for good if the stop record should have it, and returns its last entry.
-    pub(super) fn stop(&mut self, groups: &mut Groups) -> Option<LogEnd> {
-        let stream = self.entry.id;
-        let is_due = matches!(self.state, State::Running(_))
+    /// Returns whether the stop record should have this replica, which still runs.
+    pub(super) fn owes_log_end(&self) -> bool {
+        matches!(self.state, State::Running(_))
             && self.entry.stage == Stage::Live
-            && stop::needs_log_end(&self.cluster, &self.entry);
+            && stop::needs_log_end(&self.cluster, &self.entry)
+    }
+
+    /// Closes a replica for good if the stop record should have it, and returns its last entry. A
+    /// replica in a handover stays open, except in the last turn.
+    pub(super) fn stop(&mut self, groups: &mut Groups, is_last: bool) -> Option<LogEnd> {
+        let stream = self.entry.id;
         // A leader whose successor has stopped, too, serves nobody, and counts like a follower.
-        let group = groups.get(stream).filter(|it| is_due && it.reign() == 0)?;
+        let group = groups
+            .get(stream)
+            .filter(|it| self.owes_log_end() && it.reign() == 0)?;
+        if !is_last && (group.is_stepping_down() || group.is_relaying()) {
+            return None;
+        }
         let LogPosition { term, index } = group.log_end()?;
         let replica = group.replica();
         drop(group);

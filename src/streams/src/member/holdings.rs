@@ -107,12 +107,16 @@ impl Holdings {
         self.depositor.confirm(id, number);
     }
 
-    /// Closes the replicas for the stop record, and returns that.
-    pub(super) fn stop(&mut self, groups: &mut Groups) -> Vec<LogEnd> {
-        self.held
-            .values_mut()
-            .filter_map(|it| it.0.stop(groups))
-            .collect()
+    /// Closes replicas for the stop record, adds their `ends`, and returns whether none is left.
+    pub(super) fn stop(
+        &mut self,
+        groups: &mut Groups,
+        ends: &mut Vec<LogEnd>,
+        is_last: bool,
+    ) -> bool {
+        let held = self.held.values_mut();
+        ends.extend(held.filter_map(|it| it.0.stop(groups, is_last)));
+        !self.held.values().any(|it| it.0.owes_log_end())
     }
 
     /// See [`Held::is_parting`].

@@ -130,11 +130,17 @@ impl Agent {
     }
 
     /// Begins the stop record, unless no majority could commit it.
-    pub(crate) fn stop(&mut self, groups: &mut Groups) {
+    pub(crate) fn stop(&mut self) {
         if self.catalogue_replica.is_fresh() && self.cluster.missing_majority().is_none() {
-            let ends = self.holdings.stop(groups);
-            self.catalogue_replica.stop_mut().begin(ends);
+            self.catalogue_replica.stop_mut().begin();
         }
+    }
+
+    fn advance_stop(&mut self, groups: &mut Groups) {
+        let is_fresh = self.catalogue_replica.is_fresh();
+        let stop = self.catalogue_replica.stop_mut();
+        stop.collect(|ends, is_last| self.holdings.stop(groups, ends, is_last));
+        self.has_news |= stop.advance(is_fresh);
     }
 
     /// Returns whether the end of the process should wait for the stop record.
@@ -292,8 +298,7 @@ impl Agent {
             self.catalogue_replica.tick(local);
             self.watch.tick(&cluster, local);
         }
-        let is_fresh = self.catalogue_replica.is_fresh();
-        self.has_news |= self.catalogue_replica.stop_mut().advance(is_fresh);
+        self.advance_stop(local.groups);
         let is_hurried = self.hurry_at <= now;
         if is_hurried {
             self.hurry_at = now + HURRY_PERIOD;

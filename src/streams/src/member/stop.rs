@@ -1,6 +1,7 @@
 //! The [stop record](crate::catalogue::Profile::stop) that a member leaves in the catalogue.
 //!
-//! 1. The member closes the replicas that a smaller cluster could depend on.
+//! 1. The member closes the replicas that a smaller cluster could depend on. It waits briefly for
+//!    those that still lead, hand over or read their files.
 //! 2. If there are any, or the cluster has five members, it syncs a *mark*. With that, its next
 //!    process starts no replica before its catalogue is fresh. Streams without a group always wait
 //!    for that.
@@ -15,7 +16,10 @@ use crate::files::rescue::{self, STOP_MARK};
 use crate::interface::Nanos;
 use crate::runtime::Job;
 
-/// Longest time by which the record delays a stop.
+/// Longest wait for the replicas that cannot be closed at once.
+const CLOSING_TIME: Nanos = 100 * MILLISECOND;
+
+/// Longest time by which the complete record delays a stop.
 const RECORD_TIME: Nanos = 400 * MILLISECOND;
 
 /// Fewest members whose catalogue keeps its majority when a stream loses two voters.
@@ -23,6 +27,8 @@ const MEMBERS_MIN: usize = 5;
 
 enum Phase {
     Running,
+    /// The record waits for further replicas, at most until this time.
+    Closing(Vec<LogEnd>, Nanos),
     /// The record waits for the mark, at most until this time.
     Marking(Rc<[LogEnd]>, Nanos),
     /// The record waits for its commit, at most until this time.
@@ -68,9 +74,22 @@ impl Stop {
         }
     }
 
-    /// Begins the stop of a member with a fresh catalogue. These replicas must stay closed.
-    pub(super) fn begin(&mut self, ends: Vec<LogEnd>) {
-        self.phase = Phase::Marking(ends.into(), self.cluster.now() + RECORD_TIME);
+    /// Begins the stop of a member with a fresh catalogue.
+    pub(super) fn begin(&mut self) {
+        self.phase = Phase::Closing(Vec::new(), self.cluster.now() + CLOSING_TIME);
+    }
+
+    /// Lets `close` add replicas to the record, which must stay closed. It learns whether this is
+    /// its last turn, and returns whether it has closed all.
+    pub(super) fn collect(&mut self, close: impl FnOnce(&mut Vec<LogEnd>, bool) -> bool) {
+        if let Phase::Closing(ends, until) = &mut self.phase
+            && let now = self.cluster.now()
+            && (close(ends, *until <= now) || *until <= now)
+        {
+            // The catalogue searches the ends by their stream.
+            ends.sort_by_key(|it| it.stream);
+            self.phase = Phase::Marking(ends.as_slice().into(), now + RECORD_TIME);
+        }
     }
 
     /// Takes the next step. Returns whether the pulse has changed.
@@ -114,12 +133,14 @@ impl Stop {
 
     /// Returns whether the process should not end yet.
     pub(super) fn is_pending(&self) -> bool {
-        let (Phase::Marking(_, until) | Phase::Announced(_, until)) = &self.phase else {
-            return false;
+        let has_time = match self.phase {
+            Phase::Running => return false,
+            Phase::Closing(..) => true,
+            Phase::Marking(_, until) | Phase::Announced(_, until) => self.cluster.now() < until,
         };
         let catalogue = self.cluster.catalogue();
         let profile = catalogue.members().get(self.cluster.own());
-        self.cluster.now() < *until
+        has_time
             && profile.is_some_and(|it| it.stop.is_none())
             && self.cluster.missing_majority().is_none()
     }

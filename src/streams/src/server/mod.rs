@@ -228,7 +228,7 @@ impl Streams {
             Input::Drain => {
                 self.phase = Phase::Draining;
                 self.leave();
-                self.with_agent(|agent, local| agent.stop(local.groups));
+                self.with_agent(|agent, _| agent.stop());
                 self.tasks.send_to_all(|| Command::Drain);
             }
             Input::Stop => {

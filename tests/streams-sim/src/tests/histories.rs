@@ -69,10 +69,11 @@ fn histories_of_clusters_keep_all_promises() {
     // mirror has. In 505238 and 512036, a request crosses a deletion and a creation. In 1148, one
     // of two voters loses its disk during the promotion of a third, and in 1935 and 7298 it dies
     // then, and is removed. In 22542, it loses its disk during a restore. In 712748, an old leader
-    // with a slow disk holds gets. In 701200 and 718340, a slow member has hardly any work.
+    // with a slow disk holds gets. In 701200 and 718340, a slow member has hardly any work. In
+    // 1005050 and 1009050, a member stops while a replica cannot be closed at once.
     let rare = [
         1148, 1935, 2794, 7298, 22_542, 411_052, 415_734, 505_238, 512_036, 701_200, 712_748,
-        718_340, 905_725, 912_857, 919_622,
+        718_340, 905_725, 912_857, 919_622, 1_005_050, 1_009_050,
     ];
     let seeds = (1..=gnatsd_tiers::seeds(40, 1000)).chain(rare);
     let summary = run_many(Shape::Cluster, seeds, None, false, 3);
