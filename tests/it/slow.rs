@@ -57,7 +57,7 @@ fn pending_bytes(entry: &Value) -> usize {
 /// Result of [`read_paced`].
 pub(crate) struct PacedResult {
     pub(crate) report: Report,
-    /// Longest time between two reads.
+    /// Longest time between two messages.
     pub(crate) longest_gap: Duration,
     is_closed: bool,
 }
@@ -75,16 +75,17 @@ pub(crate) fn read_paced(client: &mut RawClient, run: u64, count: u64, pace: f64
     let watch = checker.watch(format!("reader {}", client.cid()));
     checker.must(watch, 0, 0..count);
     let (begin, mut bytes) = (Instant::now(), 0.0);
-    let (mut last, mut longest_gap) = (begin, Duration::ZERO);
+    let (mut last, mut longest_gap) = (None, Duration::ZERO);
     let mut is_closed = false;
     for _ in 0..count {
-        longest_gap = longest_gap.max(last.elapsed());
         let message = client.try_message(LIMIT);
-        last = Instant::now();
         let Ok(message) = message else {
             is_closed = message == Err(NoMessage::Closed);
             break;
         };
+        // The time in `try_message` counts, because the thread can lose its CPU there, too.
+        let now = Instant::now();
+        longest_gap = longest_gap.max(now - last.replace(now).unwrap_or(now));
         bytes += message.payload.len() as f64;
         checker.received(watch, 0, &message.payload);
         let early = Duration::from_secs_f64(bytes / pace).saturating_sub(begin.elapsed());
